@@ -133,7 +133,7 @@ def record(target: str, result: Result) -> None:
 
 
 def fuzz_all(directories: list[Path], seconds: int, jobs: int) -> int:
-    """Reports each target as it ends. Returns the exit status."""
+    """Fuzzes the targets in parallel and reports each as it ends. Returns the exit status."""
     status, pool = 0, ThreadPoolExecutor(jobs)
     runs = {pool.submit(fuzz, work, seconds): work for work in directories}
     try:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
-# See src/input.rs and src/fixture/state.rs.
+# These constants must match src/input.rs and src/fixture/state.rs.
 SEPARATOR = b"\n--\n"
 ID = "11111111-1111-1111-1111-111111111111"
 VALUES = {"id": ID, "session": ID, "node": "n1", "key": "a", "kind": "proxy-defaults", "address": "10.0.0.1", "state": "any"}
@@ -27,13 +27,13 @@ def documented(language: bytes) -> list[bytes]:
 
 
 def recorded(book: str, name: str) -> list[bytes]:
-    """The encoded examples of a type. The first byte of a message is its format."""
+    """Returns the encoded examples of the type `name` in the file `book`. Each starts with its format byte."""
     lines = re.findall(rf"^(?:Tagged)?{name}\b\S* ([0-9a-f]+)$", (ROOT / book).read_text(), re.MULTILINE)
     return [bytes.fromhex(line) for line in lines]
 
 
 def rpc_frames() -> Iterator[bytes]:
-    # Request::Submit for the local datacenter, without a token.
+    # Wrap each command in a Request::Submit for the local datacenter, without a token.
     writes = [command[:1] + b"\0\0\0" + command[1:] + b"\0" for command in recorded(TYPES, "Command")]
     for request in recorded(RPC, "Request") + writes:
         yield b"\1" + (1).to_bytes(8, "little") + request

@@ -36,7 +36,7 @@ export class Failure extends Error {
     super(`${what}: ${status ? `${status} ` : ''}${text}${grant && `\nRequired ACL rule: ${grant}`}`);
     this.status = status;
     this.text = text;
-    /** The token that was sent has expired or was deleted. */
+    /** Whether the request failed because its ACL token has expired or was deleted. */
     this.expired = false;
   }
 }
@@ -192,7 +192,7 @@ export const EXPIRED = 'Your token has expired or was deleted. Log in again.';
 /** @param {unknown} error */
 const unknownToken = (error) => error instanceof Failure && error.status === 403 && error.text.includes('ACL not found');
 
-/** The last secret that the agent reported as unknown. */
+/** The last ACL token secret that the agent rejected as unknown. */
 let expiredSecret = '';
 
 /** Whether the token of the current login has expired or was deleted. */

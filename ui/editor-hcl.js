@@ -1,8 +1,8 @@
 // @ts-check
 /**
- * Splits HCL into tokens and checks its structure, but not its expressions. Pure.
+ * Tokenizes HCL and checks its structure, but not its expressions. Has no side effects.
  *
- * CodeMirror's HCL grammar is for version 2 only, and misreads the version 1 that agent files, config entries and ACL rules use.
+ * CodeMirror's grammar supports only HCL 2, and misparses the HCL 1 of agent files, config entries and ACL rules.
  */
 
 /** @typedef {import('./editor-syntax.js').Mistake} Mistake */

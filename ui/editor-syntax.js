@@ -1,5 +1,5 @@
 // @ts-check
-/** The formats that the editor highlights and checks. Pure. */
+/** The text formats that the editor highlights and checks. Has no side effects. */
 
 import { checkHcl, nextToken, startState } from './editor-hcl.js';
 import { StreamLanguage, json, parseYaml, printParseErrorCode, visitJson, yaml } from './vendor/codemirror.js';

@@ -55,7 +55,7 @@ function report(view, format, status) {
 /** Hides the text area `area`, and edits its text with CodeMirror. @param {HTMLTextAreaElement} area @param {import('./editor.js').Options} options @param {AbortSignal} signal */
 export function mount(area, { label, readOnly = false, format, name }, signal) {
   const host = h('div.code');
-  // In a shadow root CodeMirror uses a constructed style sheet, and not the <style> element that the Content-Security-Policy forbids.
+  // Use a shadow root, where CodeMirror uses a constructed style sheet instead of a <style> element, which the CSP forbids.
   const root = host.attachShadow({ mode: 'open' });
   const status = h('span', { role: 'status' });
   const language = new cm.Compartment();

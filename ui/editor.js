@@ -13,7 +13,7 @@ import { h } from './dom.js';
  */
 
 /**
- * The text area holds the text and emits `input`, so forms treat the editor like any other field. `refresh` detects the format again.
+ * Creates an editor backed by a textarea that emits `input`, like any form field. `refresh` re-detects the text's format.
  * @param {Options} options @param {AbortSignal} signal destroys the editor
  * @returns {Promise<{ node: HTMLElement, area: HTMLTextAreaElement, refresh: () => void }>}
  */

@@ -8,7 +8,7 @@ import { Failure, ask, scope, settings } from './api.js';
 /** @typedef {{ Type: string, Status: string, Reason: string, Message: string, Resource?: Reference }} Condition */
 /** @typedef {Reference & { ModifyIndex?: number, Meta?: Record<string, string>, Status?: { Conditions: Condition[] | null }, [field: string]: any }} Entry */
 
-/** The kinds that can be written, each with the fields that a new entry starts from. @type {Record<string, object>} */
+/** The writable config entry kinds, each with the template for a new entry. @type {Record<string, object>} */
 export const KINDS = {
   'service-defaults': { Protocol: 'http' },
   'proxy-defaults': { Name: 'global', Config: { protocol: 'http' } },
@@ -30,12 +30,12 @@ export const KINDS = {
   'control-plane-request-limit': { Mode: 'permissive', ReadRate: 100, WriteRate: 100 },
 };
 const PARTITION_KINDS = ['proxy-defaults', 'mesh', 'exported-services', 'sameness-group'];
-/** Each datacenter has its own entries of these kinds. */
+/** The config entry kinds that are local to each datacenter instead of replicated from the primary. */
 const LOCAL_KINDS = ['exported-services', 'sameness-group'];
 /** Responses for these kinds include every unset field. The kinds have no opaque maps, so `null` always means unset. */
 const VERBOSE_KINDS = ['api-gateway', 'http-route', 'tcp-route', 'ingress-gateway'];
 
-/** The `mesh` entry has no name. @param {Reference} entry */
+/** A config entry's name; `mesh` for the `mesh` entry, which has none. @param {Reference} entry */
 export const nameOf = ({ Kind, Name }) => (Kind === 'mesh' ? 'mesh' : Name ?? '');
 
 /** The lowercase label that identifies an entry in `config check` and `config plan` results. @param {Reference} entry */
@@ -63,7 +63,7 @@ export function pathOf(entry, page = '') {
 /** @param {Reference} entry @param {string} [page] */
 export const addressOf = (entry, page) => href(pathOf(entry, page));
 
-/** The ACL resource and segment that a write needs. @param {Reference} entry @returns {[string, string]} */
+/** The ACL resource and segment needed to write this entry. @param {Reference} entry @returns {[string, string]} */
 export function resourceOf({ Kind, Name = '' }) {
   if (Kind === 'service-intentions') return ['intention', Name];
   if (Kind.startsWith('service-')) return ['service', Name];
@@ -93,7 +93,7 @@ export const toText = (entry) =>
 /** @param {string} text @returns {{ entry: Entry, reference: Reference }} */
 export function fromText(text) {
   const entry = parseExactly(text.trim());
-  // The servers ignore the case of field names.
+  // Look fields up case-insensitively, as the servers do.
   const field = (/** @type {string} */ name) => String(Object.entries(entry ?? {}).find(([key]) => key.toLowerCase() === name)?.[1] ?? '');
   const Kind = field('kind');
   if (!Kind) throw new Error('The entry must be a JSON object with a Kind.');
@@ -104,7 +104,7 @@ export function fromText(text) {
 /** @param {Reference} entry */
 export const apiPath = (entry) => `config/${encode(entry.Kind)}/${encode(nameOf(entry))}`;
 
-/** Most writes go to the primary datacenter, so only its indexes are valid for check-and-set. @param {Reference} entry */
+/** The `ns` and `dc` that an entry is written to. For most kinds, only the primary's indexes suit check-and-set. @param {Reference} entry */
 const home = ({ Kind, Namespace }) => ({ ns: Namespace || 'default', ...(!LOCAL_KINDS.includes(Kind) && settings.PrimaryDatacenter && { dc: settings.PrimaryDatacenter }) });
 
 /** @param {Reference} entry @param {Record<string, string>} [params] @returns {Promise<Entry | null>} by default, the version that a write would replace */

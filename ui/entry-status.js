@@ -13,7 +13,7 @@ import { h, mark, table } from './dom.js';
 const CHECK_INTERVAL = 30_000;
 
 /**
- * Checks the partition's entries whenever the returned function is called, and at intervals.
+ * Checks the partition's config entries for problems, periodically and whenever the returned function is called.
  * @param {(checked: Checked) => void} tell @param {AbortSignal} signal
  */
 export function checker(tell, signal) {

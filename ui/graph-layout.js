@@ -1,6 +1,6 @@
 // @ts-check
 /**
- * Lays a directed graph out in columns, callers first (Sugiyama's method). Pure.
+ * Lays out a directed graph in columns, callers first (Sugiyama's method). Has no side effects.
  *
  * Boxes take the even columns. An edge takes a slot in every column that it crosses, so it never runs behind a box or a label.
  */
@@ -13,7 +13,7 @@ const [LABEL, BEND] = [104, 30];
 const [MARGIN, BOX_GAP, LABEL_HEIGHT, LINE_HEIGHT, SWEEPS] = [8, 28, 46, 14, 8];
 
 /**
- * The column of each box, in depth-first order. Links that close a cycle point backwards.
+ * Assigns each box its column, in depth-first order. Links that close a cycle point backwards.
  * @param {string[]} ids @param {Link[]} links
  */
 function ranks(ids, links) {
@@ -47,7 +47,7 @@ function settle(column, ties) {
     if (pulls.length) slot.y = pulls.reduce((a, b) => a + b) / pulls.length;
   }
   column.sort((a, b) => a.y + a.height / 2 - b.y - b.height / 2);
-  /** Runs of slots that touch. @type {{ top: number, height: number, slots: Slot[] }[]} */
+  /** Groups of vertically adjacent slots. @type {{ top: number, height: number, slots: Slot[] }[]} */
   const runs = [];
   for (const slot of column) {
     let run = { top: slot.y, height: slot.height, slots: [slot] };
@@ -98,7 +98,7 @@ export function layout(boxes, links) {
     for (const column of [...columns].reverse()) settle(column, (s) => s.right);
   }
   for (let sweep = 0; sweep < SWEEPS; sweep++) for (const column of columns) settle(column, (s) => [...s.left, ...s.right]);
-  // Lines run straight into their destinations, and out of services that nothing calls.
+  // Align slots with their right neighbours, so edges run straight into destinations and out of services without callers.
   for (const column of [...columns].reverse()) settle(column, (s) => (s.column % 2 || !s.left.length ? s.right : []));
   const all = columns.flat();
   const top = all.reduce((y, s) => Math.min(y, s.y), Infinity);

@@ -1,5 +1,5 @@
 // @ts-check
-/** Joins the configured mesh and its measured traffic into the nodes and edges of the service graph. Pure. */
+/** Joins the configured mesh and its measured traffic into the service graph's nodes and edges. Has no side effects. */
 
 /** @typedef {import('./metrics.js').Traffic} Traffic */
 /** @typedef {{ namespace?: string, partition?: string, dc?: string, peer?: string, external?: string }} Place the parts of a service's location that differ from the graph's */
@@ -86,7 +86,7 @@ export function join({ Services, Graph }, measured, here, filtered) {
     nodes.set(id, found);
     return found;
   };
-  /** The version that a subset or label stands for, added if it is new. @param {Node} of */
+  /** Resolves a subset or label to a version of the service `of`, adding the version if new. @param {Node} of */
   const version = (of, label = '') => {
     const name = of.subsets.get(label) ?? label;
     if (name && !of.versions.some((v) => v.name === name)) of.versions.push({ name });
@@ -178,7 +178,7 @@ export function connections({ nodes, edges }, calls) {
 }
 
 /**
- * How many hops each edge is from a service, along its callers or its upstreams.
+ * The distance of each edge, in hops, from the service `start`, following its callers or its upstreams.
  * @param {Edge[]} edges @param {string} start
  */
 function distances(edges, start) {

@@ -34,7 +34,7 @@ function icon(kind, details = []) {
 
 /** @param {import('./graph-model.js').Place} place */
 export const where = (place) => [place.external && 'outside the mesh', place.peer && `peer ${place.peer}`, place.dc, place.partition, place.namespace].filter(Boolean).join(' / ');
-/** A long name wraps, after a separator if it has one. @param {Node} node */
+/** Wraps a service name into lines, breaking after a separator where possible. @param {Node} node */
 const nameLines = ({ name }) => name.match(/.{1,22}(?:$|[-_. ])|.{22}/gsu) ?? [name];
 /** @param {Node} node */
 const headHeight = (node) => HEAD + (nameLines(node).length - 1) * LINE;
@@ -132,12 +132,12 @@ export function draw({ nodes, edges }, available) {
     nodes.map((node) => ({ id: node.id, width: boxWidth(node), height: headHeight(node) + rows(node).length * ROW })),
     edges.map((e, i) => ({ from: e.from, to: e.to, fromY: port(ends[i][0], e.fromVersion), toY: port(ends[i][1], e.toVersion) })));
   const lines = edges.map((e, i) => line(e, names[i].join(' → '), links[i]));
-  /** Fades the edges of other services. @param {Event} event */
+  /** Fades the edges that do not touch the hovered or focused service. @param {Event} event */
   const highlight = ({ type, target }) => {
     const id = ['pointerover', 'focusin'].includes(type) && target instanceof Element && target.closest('.node')?.getAttribute('data-node');
     lines.forEach((g, i) => g.classList.toggle('faded', Boolean(id) && edges[i].from !== id && edges[i].to !== id));
   };
-  // Tab visits services column by column.
+  // Order the boxes so that the Tab key visits services column by column.
   const order = nodes.map((_, i) => i).sort((a, b) => boxes[a].x - boxes[b].x || boxes[a].y - boxes[b].y);
   const picture = h('div.stage', { pointerover: highlight, pointerleave: highlight, focusin: highlight, focusout: highlight },
     svg('svg', { width, height, role: 'img', 'aria-label': `${quantity(edges.length, 'edges')}, also listed in the table below` }, lines),

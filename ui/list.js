@@ -6,7 +6,7 @@ import { h, input, put, quantity, replace, select } from './dom.js';
 /** @typedef {import('./dom.js').Child} Child */
 /** @typedef {{ title: string, width?: string }} Column columns without a width share the remaining space */
 
-/** The height of a row of one line in pixels, as in the style sheet. */
+/** The height of a single-line row in pixels. Must match the style sheet. */
 const ROW_HEIGHT = 44;
 /** Extra pixels rendered above and below the viewport, so that the Tab key always finds the next row. */
 const OVERSCAN = 240;

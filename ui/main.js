@@ -150,7 +150,7 @@ function frame(name) {
     if (needs) may(needs, 'read').then((can) => (entry.hidden = !can));
     return entry;
   }));
-  // On a narrow screen the menu scrolls sideways.
+  // On a narrow screen the menu scrolls sideways, so bring the current item into view.
   menu.scrollLeft = (/** @type {HTMLElement | null} */ (menu.querySelector('[aria-current]'))?.offsetLeft ?? 0) - menu.clientWidth / 3;
   account();
 }
@@ -176,7 +176,7 @@ function showExpired() {
 events.addEventListener('login', () => {
   account();
   tick();
-  // Unsaved input stays, so that it can be saved after the next login.
+  // Keep a page with unsaved input when the token expires, so that the input can be saved after the next login.
   if (expired() && !unsaved()) showExpired();
 });
 
@@ -310,7 +310,7 @@ async function seek(text) {
   // Search all keys, if the token may list them.
   const all = /** @type {string[]} */ (await read('kv/', { keys: '' }).catch(nothing));
   if (all.some((key) => key.toLowerCase().includes(text.toLowerCase()))) return go(`kv?deep&filter=${encode(text)}`);
-  // A token may read a key that it may not list.
+  // Open a KV path directly, because a token may be allowed to read a key that it cannot list.
   if (text.includes('/')) return go(`kv/${encodeKey(text)}${text.endsWith('/') ? '' : '/edit'}`);
   go(`services?filter=${encode(text)}`);
 }

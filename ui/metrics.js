@@ -21,7 +21,7 @@ const ENDS = ['consul_source_service', 'consul_destination_service'];
 const [SPAN, STEP] = [900, 15];
 
 /**
- * The traffic from and to a namespace, in ten queries whatever its size.
+ * Fetches the traffic metrics from and to a namespace, with ten Prometheus queries however many services it has.
  * @param {import('./graph-model.js').Here} here @param {string} window a Prometheus duration @param {AbortSignal} signal
  * @returns {Promise<import('./graph-model.js').Measured>}
  */
@@ -117,7 +117,7 @@ export const rate = (n) => `${number(n)}/s`;
 
 /** @param {Traffic | undefined} t */
 export function shown(t) {
-  // A TCP cluster may report a request rate of zero.
+  // Without a request rate, show throughput: an Envoy cluster that carries TCP may report a rate of zero.
   if (!t?.rate) return t?.bytes ? `${number(t.bytes / 1024)} KB/s` : 'no recent traffic';
   const percent = (/** @type {number} */ share) => `${(share * 100).toFixed(1)} %`;
   const forbidden = !t.forbidden ? '' : t.errors ? ` (403: ${percent(t.forbidden)})` : ' (403)';

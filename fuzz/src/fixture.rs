@@ -11,7 +11,7 @@ use runtime::TestClock;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// The Unix time of all targets.
+/// The fixed current time that all fuzz targets use, in Unix seconds.
 pub(crate) const NOW_SECONDS: u64 = 1_800_000_000;
 
 pub(crate) fn clock() -> Arc<TestClock> {

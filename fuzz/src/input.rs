@@ -1,8 +1,8 @@
-//! Inputs that hold several messages.
+//! Splits a fuzz input into several messages.
 
 /// Separates messages. Unlike a length prefix, a separator survives the fuzzer's byte insertions and deletions.
 const SEPARATOR: &[u8] = b"\n--\n";
-/// Bounds the time that one input takes.
+/// The maximum number of messages in one fuzz input, which bounds its run time.
 const PARTS_MAX: usize = 16;
 
 /// Splits an input at each line `--`. The last part holds the rest.

@@ -1,6 +1,6 @@
 //! Local health (Lifeguard's "self-awareness"): a member that appears degraded probes more slowly.
 
-/// A score from 0 (healthy) to one less than the configured bound.
+/// Lifeguard's local health score, from 0 (healthy) to `bound - 1`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Awareness {
     score: u32,

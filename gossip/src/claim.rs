@@ -3,12 +3,12 @@
 use std::{fmt, net::SocketAddr};
 use types::{Str, member::ClusterId};
 
-/// The tag of a member that has joined a cluster.
+/// The gossip tag with the ID of the cluster that a member has joined.
 const JOINED_TAG: &str = "cid";
-/// The tag of a server that holds a cluster's Raft log.
+/// The gossip tag that a server sets when it holds a cluster's Raft log.
 const LOG_TAG: &str = "cid_log";
 
-/// A member's cluster.
+/// The cluster that a member claims to belong to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Claim {
     pub(crate) cluster: ClusterId,
@@ -31,7 +31,7 @@ impl Claim {
     }
 }
 
-/// A member was refused because its pool has another cluster under the same datacenter name.
+/// A report that a member was refused because the pool already has a different cluster with the same datacenter name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
     /// The member's name.

@@ -113,7 +113,7 @@ fn read_member(r: &mut Reader<'_>) -> Result<Member<NodeId>, WireError> {
 pub(crate) struct SwimPacket<'a> {
     pub(crate) header: Header<NodeId>,
     pub(crate) updates: Vec<Member<NodeId>>,
-    /// The encoded header, which is all that foca is given.
+    /// The encoded SWIM header, the only part of the packet that is passed to foca.
     pub(crate) head: &'a [u8],
     /// Piggybacked broadcasts.
     pub(crate) items: Vec<&'a [u8]>,

@@ -4,7 +4,7 @@ use crate::seal::OpenError;
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Counts since start.
+        /// A gossip pool's cumulative counters since it started.
         #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
         pub struct Counters { $($(#[$doc])* pub $name: u64,)* }
         impl Counters {
@@ -45,13 +45,13 @@ counters! {
     suspicions_raised,
     /// Suspicions about this member that it refuted.
     suspicions_refuted,
-    /// Members declared failed here.
+    /// Members that this member has marked as failed.
     members_failed,
     /// User events seen for the first time.
     user_events,
     /// Full state exchanges.
     syncs,
-    /// Full state exchanges or probes over a stream that failed.
+    /// Failed TCP streams, of both push/pull state exchanges and fallback probes.
     streams_failed,
     /// Exchanges and members that were refused because they belong to another cluster.
     clusters_refused,

@@ -38,7 +38,7 @@ impl AddrKey {
     pub(crate) fn of(addr: SocketAddr) -> Self {
         Self(bits(addr.ip()), addr.port())
     }
-    /// The queue key of a message about this address.
+    /// The key that identifies a message about this address in the gossip queue.
     pub(crate) fn hashed(&self, kind: u8, detail: u32) -> u64 {
         let Self(Ip { low, high }, port) = self;
         let rest = u64::from(kind) << 48 | u64::from(*port) << 32 | u64::from(detail);

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Timer delays below this threshold are ignored.
 const NOTICEABLE: Duration = Duration::from_millis(50);
 
-/// The recent peak of the probe timer's delay.
+/// Tracks local scheduling lag: the recent maximum of how late the probe timer fired.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Lag {
     /// The probe timer's deadline, and the time at which the deadline was set.

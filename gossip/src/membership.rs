@@ -85,7 +85,7 @@ pub struct CoreConfig {
     pub wall_clock: Duration,
     /// Identifies the pool and datacenter, and must match between sender and receiver. Only the first 255 bytes are used.
     pub label: Str,
-    /// Tags.
+    /// This member's initial gossip tags.
     pub tags: BTreeMap<Str, Str>,
     /// Protocol intervals and timeouts.
     pub timing: Timing,
@@ -110,7 +110,7 @@ pub enum Output {
     Send {
         /// The destination.
         to: SocketAddr,
-        /// Sealed bytes.
+        /// The packet, already encrypted or checksummed.
         packet: Vec<u8>,
     },
     /// Deliver a member event to the agent.
@@ -141,7 +141,7 @@ pub enum Output {
 
 type Engine = Foca<NodeId, WireCodec, FocaRng, NoCustomBroadcast>;
 
-/// A member whose record is still to be fetched.
+/// A pending fetch of a member's record (its name and tags).
 #[derive(Clone, Copy, Debug)]
 struct Want {
     informant: Option<NodeId>,
@@ -186,7 +186,7 @@ pub struct Core {
     relays: Vec<Relay>,
     updates: Queue,
     broadcasts: Queue,
-    /// Something was queued since the last gossip round.
+    /// Whether a message has been queued since the last gossip round.
     fresh: bool,
     wants: BTreeMap<NodeId, Want>,
     /// Unknown members that the current message mentioned, each with the message's sender. Unless the message also carries their records,
@@ -287,7 +287,7 @@ impl Core {
         Ok(core)
     }
 
-    /// Identity of this run.
+    /// This member's SWIM identity, which changes when it restarts.
     pub fn id(&self) -> NodeId {
         *self.foca.identity()
     }
@@ -304,7 +304,7 @@ impl Core {
     pub fn version(&self) -> u64 {
         self.roster.version()
     }
-    /// This member.
+    /// The local member's entry in the member list.
     pub fn local_member(&self) -> Member {
         Member {
             name: self.meta.name.clone(),
@@ -325,7 +325,7 @@ impl Core {
     pub fn is_alone(&self) -> bool {
         self.roster.nodes().nth(1).is_none()
     }
-    /// Local health: 0 is healthy.
+    /// Lifeguard's local health score; 0 is healthy.
     pub fn health_score(&self) -> u32 {
         self.awareness.score()
     }
@@ -333,7 +333,7 @@ impl Core {
     pub fn backlog(&self) -> (usize, usize) {
         (self.broadcasts.len(), self.updates.len() + self.joins.len())
     }
-    /// Counts since start.
+    /// The pool's cumulative counters since it started.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }

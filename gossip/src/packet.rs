@@ -145,7 +145,7 @@ impl<'a> Packet<'a> {
 pub(crate) enum Item<'a> {
     /// A changed member record.
     Meta(&'a [u8]),
-    /// `from` suspects `target` in `incarnation`, independently of others.
+    /// An independent suspicion: the member `from` suspects `target` at `incarnation`.
     Suspect { target: NodeId, incarnation: Incarnation, from: NodeId },
     /// An operator's force-leave of `target`, which applies to record versions up to `version`.
     ForceLeave { target: NodeId, version: u32, prune: bool },

@@ -6,7 +6,7 @@
 
 use crate::seal::fnv64;
 
-/// First byte of an ID. No packet and no record header starts with it.
+/// The first byte of every pool ID. No packet or stream record header starts with this byte.
 const MARK: u8 = 0x12;
 
 /// Identifies the pool of a partition on a shared port.
@@ -14,7 +14,7 @@ const MARK: u8 = 0x12;
 pub struct PoolId([u8; Self::BYTES]);
 
 impl PoolId {
-    /// Size on the wire.
+    /// The size of an encoded pool ID.
     pub const BYTES: usize = 8;
 
     /// The ID of the pool of `partition`.

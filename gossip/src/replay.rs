@@ -14,7 +14,7 @@ struct Window {
     bits: [u64; WORDS],
 }
 
-/// A sliding window of counters for each sender.
+/// Detects replayed packets with a sliding window of packet counters per sender.
 #[derive(Default)]
 pub(crate) struct ReplayFilter {
     senders: HashMap<u64, Box<Window>, ahash::RandomState>,

@@ -35,7 +35,7 @@ const DISCOVERY_WINDOW: Duration = Duration::from_millis(500);
 /// How long a moved member's old address may still appear alive, until failure detection catches up.
 const MOVED_MEMBER_GRACE: Duration = Duration::from_secs(15);
 
-/// An address as the failure detector sees it.
+/// The failure detector's state for one member address.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) id: NodeId,
@@ -46,10 +46,10 @@ pub(crate) struct Node {
     pub(crate) meta: Option<Meta>,
     /// The member left, gracefully or by force-leave.
     pub(crate) left: bool,
-    /// Forced to leave, unless a record newer than `forced_version` arrives.
+    /// Whether the member was forced to leave. A member record newer than `forced_version` overrides this.
     forced: bool,
     forced_version: u32,
-    /// This run belongs to another cluster.
+    /// Whether this instance of the member is excluded because it belongs to another cluster.
     pub(crate) excluded: bool,
     /// When the member last went up or down.
     pub(crate) since: Stamp,
@@ -99,7 +99,7 @@ impl Node {
     }
 }
 
-/// A member as the agent sees it.
+/// An entry in the member list that is reported to the agent.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
     /// The current run's generation, which may be later than the one in `meta`.
@@ -162,7 +162,7 @@ pub(crate) struct Roster {
     /// The most recent time supplied by the core.
     pub(crate) clock: Duration,
     version: u64,
-    /// The last version that removed a record.
+    /// The roster version at which a member record was last removed.
     removed: u64,
     digest: u64,
     pub(crate) notifications: Vec<Notification>,
@@ -195,7 +195,7 @@ impl Roster {
     pub(crate) fn run(&self, id: &NodeId) -> Option<&Node> {
         self.nodes.get(&id.key()).filter(|n| n.id == *id)
     }
-    /// Whether any run of this member is known.
+    /// Whether the roster has this member, possibly under its identity from before or after a restart.
     pub(crate) fn knows(&self, id: &NodeId) -> bool {
         self.nodes.get(&id.key()).is_some_and(|n| n.id.same_member(id))
     }
@@ -479,7 +479,7 @@ impl Roster {
         Some(record.id())
     }
 
-    /// When [`Self::reap`] may have something to do.
+    /// The earliest time at which [`Self::reap`] may find an entry to remove.
     pub(crate) fn reap_deadline(&self, failed_after: Duration, left_after: Duration) -> Option<Duration> {
         if !self.formers.is_empty() || !self.moved_runs.is_empty() {
             return Some(Duration::ZERO);

@@ -16,11 +16,11 @@ use rand_chacha::ChaCha8Rng;
 use std::hash::Hasher as _;
 use types::Str;
 
-/// Bytes that sealing adds to a packet.
+/// The bytes that encryption adds to a packet.
 pub(crate) const OVERHEAD: usize = 1 + NONCE + TAG;
-/// Largest content of one record of a stream.
+/// The maximum payload of one record (frame) on a TCP stream.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
-/// Largest message of a stream.
+/// The maximum size of a message on a TCP stream.
 pub const STREAM_BYTES_MAX: usize = 32 << 20;
 
 const NONCE: usize = 24;
@@ -33,10 +33,10 @@ const FINAL: u32 = 1 << 31;
 /// Why an incoming message was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Too short, or not of this protocol.
+    /// The input is too short or does not belong to the gossip protocol.
     #[error("not a gossip message")]
     Malformed,
-    /// Sealed with a key that is not installed, for another pool, or damaged.
+    /// The input failed authentication: its key is not installed, it is meant for another pool, or it is corrupt.
     #[error("no installed key could decrypt the message")]
     NoKey,
     /// The message is encrypted, but no key is configured.
@@ -48,7 +48,7 @@ pub enum OpenError {
     /// The message is a replay.
     #[error("message was replayed")]
     Replayed,
-    /// Larger than [`STREAM_BYTES_MAX`].
+    /// The message is larger than [`STREAM_BYTES_MAX`].
     #[error("message is too large")]
     TooLarge,
 }
@@ -118,7 +118,7 @@ impl StreamReader {
     pub fn binding(&self) -> StreamBinding {
         self.first.unwrap_or(StreamBinding::REQUEST)
     }
-    /// The whole message, once the final record was opened.
+    /// Returns the reassembled message, which is complete once the stream's final record has been decoded.
     pub fn into_body(self) -> Vec<u8> {
         self.body
     }

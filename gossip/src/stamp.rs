@@ -1,8 +1,8 @@
-//! A time in six bytes, for the entries of the member table.
+//! A compact, six-byte timestamp for the entries of the member table.
 
 use std::time::Duration;
 
-/// Milliseconds since the core's origin; enough for 8,900 years.
+/// Milliseconds on the gossip state machine's clock. Six bytes last for 8,900 years.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp([u8; 6]);
 

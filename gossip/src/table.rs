@@ -16,7 +16,7 @@ pub(crate) trait Keyed: Clone {
     }
 }
 
-/// Consecutive entries; never empty.
+/// A non-empty run of consecutive table entries.
 #[derive(Clone)]
 struct Chunk<V: Keyed> {
     /// A copy of the chunk's first key, so that a binary search dereferences only the chunk that it selects.
@@ -31,7 +31,7 @@ impl<V: Keyed> Chunk<V> {
     }
 }
 
-/// The bits below `at`, which is less than [`CHUNK_MAX`].
+/// A mask of the bits below position `at`, which must be less than [`CHUNK_MAX`].
 fn below(at: usize) -> u64 {
     (1 << at) - 1
 }
@@ -42,7 +42,7 @@ pub(crate) struct Table<V: Keyed> {
     chunks: Vec<Chunk<V>>,
     len: usize,
     marked: usize,
-    /// Where the last search ended. Most searches are for the same key or the next one.
+    /// The chunk and offset at which the last lookup ended, cached because most lookups are for the same key or the next.
     finger: Cell<(usize, usize)>,
 }
 
@@ -158,7 +158,7 @@ impl<V: Keyed> Table<V> {
         }
     }
 
-    /// How many marked entries have a smaller key.
+    /// The number of marked entries whose key is less than `key`.
     pub(crate) fn position(&self, key: &V::Key) -> usize {
         let (c, Ok(at) | Err(at)) = self.find(key);
         let within = self.chunks.get(c).map(|chunk| chunk.marks & below(at));

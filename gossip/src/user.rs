@@ -23,20 +23,20 @@ pub struct EventTooLarge;
 /// An opaque message that is broadcast to all members of the pool.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UserEvent {
-    /// Lamport time at which it was fired.
+    /// The Lamport time at which the event was fired.
     pub ltime: u64,
-    /// Name.
+    /// The event's name.
     pub name: Str,
-    /// Content.
+    /// The event's payload.
     pub payload: Bytes,
 }
 
 /// A member's Lamport clock and recent events.
 #[derive(Debug)]
 pub(crate) struct UserEvents {
-    /// Time of the next event fired here.
+    /// The Lamport time of the next event that this member fires.
     clock: u64,
-    /// Events before this are ignored.
+    /// The oldest accepted Lamport time; earlier events are ignored.
     oldest: u64,
     recent: BTreeMap<u64, Vec<(Str, Bytes)>>,
     count: usize,
@@ -49,7 +49,7 @@ impl Default for UserEvents {
 }
 
 impl UserEvents {
-    /// Time of the next event.
+    /// The Lamport time of the next event.
     pub(crate) fn clock(&self) -> u64 {
         self.clock
     }

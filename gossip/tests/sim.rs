@@ -317,7 +317,7 @@ fn a_name_conflict_is_reported_on_both_sides() {
     assert!(reports.iter().any(|(i, _)| *i == 0), "others see it, too");
     let first = sim.cores[0].members().into_iter().find(|m| m.name == Sim::name(1)).unwrap();
     assert_eq!(first.addr, Sim::addr(1), "whoever was first keeps the name");
-    // The name is free when its holder is gone.
+    // Once the member that holds the name has failed, the conflicting member takes the name over.
     sim.crash(1);
     sim.run_until(MINUTE, |s| {
         s.cores[0].members().iter().any(|m| m.addr == Sim::addr(9) && m.status == MemberStatus::Alive)

@@ -6,7 +6,7 @@ use faults::Fault;
 /// A deliberate bug, and the workload and nemesis that detect it.
 #[derive(Clone, Copy, Debug)]
 pub struct Catch {
-    /// The fault.
+    /// The deliberate bug.
     pub fault: Fault,
     /// Name of the workload.
     pub workload: &'static str,

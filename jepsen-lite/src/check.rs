@@ -15,7 +15,7 @@ use std::{
 pub trait Model {
     /// An operation with its result.
     type Op: Clone + fmt::Debug;
-    /// State.
+    /// The state of the sequential model.
     type State: Clone + Eq + Hash + fmt::Debug;
 
     /// Returns the initial state.
@@ -36,7 +36,7 @@ pub trait Model {
     }
 }
 
-/// The result for one key.
+/// The result of the linearizability check for one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// A linearization exists.
@@ -106,7 +106,7 @@ pub(crate) fn search<M: Model>(model: &M, calls: &[Call<M::Op>], limit: usize) -
         if left == 0 {
             return Verdict::Linearizable;
         }
-        // Calls before `first` have all taken effect.
+        // Advance `first` past the calls that are already linearized.
         while first < calls.len() && done.has(first) {
             first += 1;
         }

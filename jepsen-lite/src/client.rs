@@ -16,13 +16,13 @@ const BODY_MAX: usize = 32 << 20;
 pub enum Reply {
     /// The server responded.
     Response {
-        /// Status.
+        /// The HTTP status code.
         status: u16,
         /// `X-Consul-Index`; 0 if there is none.
         index: u64,
-        /// `Date`, as sent.
+        /// The unparsed `Date` header.
         date: String,
-        /// Body.
+        /// The response body.
         body: Vec<u8>,
     },
     /// The request never reached the server.

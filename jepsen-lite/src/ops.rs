@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, fmt};
 pub enum Mode {
     /// The default mode or `consistent`: linearizable.
     Linear,
-    /// `stale`: any server's own state.
+    /// A `stale` read, which any server answers from its local state.
     Stale,
 }
 
@@ -35,7 +35,7 @@ pub enum Op {
     Pair {
         /// The value.
         value: Option<u64>,
-        /// The copy.
+        /// The value read from the copy's key.
         copy: Option<u64>,
     },
     /// Write a value.

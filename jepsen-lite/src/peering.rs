@@ -20,7 +20,7 @@ pub const SERVERS: usize = 3;
 const SERVICES: [&str; 4] = ["api", "cache", "db", "web"];
 /// A service that is registered but never exported.
 const PRIVATE: &str = "private";
-/// A broken stream may go unnoticed until the heartbeat timeout of 2 minutes.
+/// How long imports may take to converge. A broken peering stream may go unnoticed until its 2-minute heartbeat timeout.
 const CONVERGENCE: Duration = Duration::from_secs(180);
 const REQUEST: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(50);
@@ -150,11 +150,11 @@ impl Side<'_> {
         Ok(())
     }
 
-    /// Checks until `end` that no server lists the private service.
+    /// Checks until `end` that no server has imported `PRIVATE`, the service that is never exported.
     fn watch_private(&self, end: Instant) -> Result<()> {
         while Instant::now() < end {
             for server in self.servers.clone() {
-                // A killed server does not answer.
+                // Ignore request errors, because the server may have been killed.
                 let names = self.get(server, "/v1/catalog/services?peer=other&stale").unwrap_or_default();
                 ensure!(
                     names.get(PRIVATE).is_none(),

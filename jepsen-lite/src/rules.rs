@@ -29,7 +29,7 @@ fn ok(calls: &[Call<Op>]) -> impl Iterator<Item = &Call<Op>> {
 pub fn values_begun(calls: &[Call<Op>]) -> Option<Finding> {
     let mut begun = HashMap::new();
     for call in calls {
-        // A refused `cas` wrote nothing.
+        // Count only successful `cas` calls, because a refused one wrote nothing.
         if let Op::Write { value } | Op::Cas { new: value, done: true, .. } = &call.op {
             begun.insert(*value, call.start);
         }

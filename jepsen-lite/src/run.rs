@@ -29,7 +29,7 @@ const LAST_READ: Duration = Duration::from_millis(50);
 /// Settings shared by all runs.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Length of the attack.
+    /// How long faults are injected.
     pub time: Duration,
     /// The random seed. The same seed injects the same faults in the same order.
     pub seed: u64,
@@ -242,7 +242,7 @@ pub fn run(
         attack.finding(&|| interrupted()).into_iter().chain(cluster.contradictions()).collect();
     if cluster.setup().ours && failures.is_empty() && !interrupted() {
         for servers in cluster.datacenter_ranges() {
-            // An agent without ACLs ignores the token.
+            // Sending the management token is harmless when ACLs are disabled.
             match state::conflict(&Vec::from_iter(&cluster.servers[servers]), MANAGEMENT, interrupted) {
                 Ok(conflict) => findings.extend(conflict),
                 Err(e) => failures.push(format!("{e:#}")),

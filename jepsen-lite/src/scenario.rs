@@ -93,7 +93,7 @@ impl Scenario {
 }
 
 impl Stage<'_> {
-    /// The response of agent `n`; `null` for 404.
+    /// Sends a GET to agent `n` and returns the JSON body; `null` for a 404.
     fn get(&self, n: usize, path: &str) -> Result<Value> {
         let read = Client::new(self.cluster.agent(n).http(), REQUEST).send("GET", path, "").read();
         Ok(read.map_err(|e| anyhow!("{path}: {e}"))?.0.unwrap_or_default())

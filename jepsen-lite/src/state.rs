@@ -17,7 +17,7 @@ const STEP: Duration = Duration::from_millis(50);
 /// The length of a checksum in hex digits.
 const SUM: usize = 64;
 
-/// The checksums that the servers of one cluster had, by index.
+/// The state checksums seen on the servers of one cluster, by Raft index.
 #[derive(Default)]
 struct Checksums(BTreeMap<u64, (String, String)>);
 
@@ -78,7 +78,7 @@ fn sum(client: &mut Client, token: &str) -> Result<(u64, String)> {
     }
 }
 
-/// The checksum that an archive lists for its state.
+/// Extracts the state's checksum from a snapshot archive.
 fn sum_in(archive: &[u8]) -> Result<String> {
     let mut bytes = Vec::new();
     GzDecoder::new(archive).read_to_end(&mut bytes).context("the archive is incomplete")?;

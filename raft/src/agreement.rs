@@ -56,7 +56,7 @@ impl Shared {
         })
     }
 
-    /// Stores the agreed identity of a leader whose entries this server accepts.
+    /// Adopts and persists the leader's cluster identity, unless this server already has an agreed identity.
     pub(crate) async fn adopt_identity(&self, identity: Identity) -> io::Result<()> {
         if self.cluster.agreed().is_some() {
             return Ok(());
@@ -79,7 +79,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Answers [`Request::Identify`], and with `proposal` [`Request::ProposeIdentity`].
+    /// Handles [`Request::Identify`] or, if `proposal` is set, [`Request::ProposeIdentity`].
     pub(crate) async fn identify(&self, from: ServerId, proposal: Option<(u64, Identity)>) -> Response {
         let mut slot = self.cluster.stored.lock().await;
         if let Some((term, identity)) = proposal
@@ -159,7 +159,7 @@ impl Shared {
         if related { Ok(()) } else { Err(AdminError::NotAdded(self.cluster.refused(id, theirs))) }
     }
 
-    /// Proposes an identity whenever this server leads, until one is agreed.
+    /// Proposes a cluster identity whenever this server is the leader, until the servers have agreed on one.
     pub(crate) async fn agree_on_identity(self: Arc<Self>, fresh: Identity) {
         if self.newer.refuses(IDENTITY_FORMAT).is_some() {
             return;

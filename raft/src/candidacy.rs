@@ -24,7 +24,7 @@ struct State {
     is_eligible: bool,
     /// The disk can store a vote.
     has_disk: bool,
-    /// Requests that wait for a vote to be synced.
+    /// The number of requests that are waiting for a vote to be synced to disk.
     syncing: usize,
     held_until: Option<Instant>,
     /// The latency of the slowest recent vote response, and when that response arrived.
@@ -50,7 +50,7 @@ impl State {
 pub(crate) struct Candidacy {
     state: Mutex<State>,
     held: Notify,
-    /// Set once consensus has started.
+    /// The openraft handle, set once Raft has started.
     pub(crate) raft: OnceLock<Raft>,
 }
 
@@ -114,7 +114,7 @@ impl Candidacy {
         let result = sync.await;
         self.change(|state| {
             let voters = if is_candidate { state.voters_pace() } else { Duration::ZERO };
-            // Random, so that the candidates of a split vote do not try again together.
+            // Randomize the backoff, so that the candidates of a split vote do not retry simultaneously.
             let hold = started.elapsed().max(voters).min(PACE_MAX).mul_f64(state.rng.random_range(2.0..4.0));
             state.held_until = state.held_until.max(Some(Instant::now() + hold));
         });

@@ -71,7 +71,7 @@ pub struct DiskStatus {
 
 #[derive(Default)]
 pub(crate) struct Disks {
-    /// Receivers are woken when the problem changes.
+    /// The status of this server's disk. Receivers are notified when its `DiskProblem` changes.
     pub(crate) own: watch::Sender<DiskStatus>,
     peers: Mutex<BTreeMap<ServerId, DiskProblem>>,
     /// Whether any server's disk has a problem. If not, writes skip the other disk checks.
@@ -109,7 +109,7 @@ impl Shared {
         })
     }
 
-    /// Why this leader refuses `command`, which takes `bytes` in the log.
+    /// The disk-related reason, if any, for this leader to refuse `command`, which would take `bytes` in the log.
     pub(crate) fn disk_refusal(&self, command: &Command, bytes: usize) -> Option<Str> {
         if !self.disks.is_troubled.load(Ordering::Relaxed) {
             return None;

@@ -21,9 +21,9 @@ const MARKER: &str = "incomplete";
 enum State {
     /// The log holds every acknowledged entry.
     Complete,
-    /// No leader has admitted this server yet.
+    /// The log may lack acknowledged entries, and no leader has yet admitted this server to replication.
     NotAdmitted,
-    /// Admitted, and catching up to this index.
+    /// A leader has admitted this server, which must catch up to the given log index.
     CatchingUp(u64),
 }
 
@@ -34,7 +34,7 @@ struct Inner {
     requesting: bool,
 }
 
-/// The admission state and its marker file.
+/// Keeps a server that may have lost log entries from voting until it has caught up. A marker file persists that state.
 pub(crate) struct DiskLossGuard {
     files: Arc<dyn Files>,
     dir: PathBuf,
@@ -99,7 +99,7 @@ impl DiskLossGuard {
         self.inner.lock().requesting = false;
     }
 
-    /// Records the admission; the server must catch up to `until`.
+    /// Records that a leader has admitted this server, which must now catch up to the log index `until`.
     pub(crate) fn admit(&self, until: u64, only_peer: Option<ServerId>) {
         let mut inner = self.inner.lock();
         if inner.state == State::NotAdmitted {
@@ -113,7 +113,7 @@ impl DiskLossGuard {
         matches!(self.inner.lock().state, State::CatchingUp(until) if applied >= until)
     }
 
-    /// Allows this server to vote.
+    /// Marks the log as complete, which allows this server to vote.
     pub(crate) fn complete(&self) {
         self.inner.lock().state = State::Complete;
     }

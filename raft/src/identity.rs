@@ -13,11 +13,11 @@ const FILE: &str = "cluster-id";
 const TEMPORARY: &str = "cluster-id.tmp";
 const FILE_BYTES_MAX: usize = 128;
 
-/// Servers may exchange entries only if their identities are equal.
+/// The identity of a cluster's Raft log. Servers may exchange entries only if their identities are equal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Identity {
     pub(crate) cluster: ClusterId,
-    /// Changes when a recovery leaves servers out, because their logs may diverge from then on.
+    /// Identifies a branch of the cluster's history. It changes when a recovery excludes servers, whose logs may then diverge.
     pub(crate) lineage: u64,
 }
 

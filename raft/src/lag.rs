@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// A follower's observations of the leader's commit index.
 #[derive(Default)]
 pub(crate) struct Lag {
-    /// The highest commit index.
+    /// The highest commit index received from a leader.
     commit: u64,
     /// The last time at which all committed entries were applied locally. `None` if that has not happened since startup.
     current_at: Option<Instant>,

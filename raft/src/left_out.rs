@@ -19,12 +19,12 @@ fn markers(storage: &Storage) -> io::Result<impl Iterator<Item = (String, u64)>>
         .filter_map(move |name| lineage(&name).map(|n| (name, n))))
 }
 
-/// The lineage of the recovery that left this server out, if one did. Blocks.
+/// If the cluster was recovered without this server, returns the new lineage from the marker files. Does blocking I/O.
 pub(crate) fn read(storage: &Storage) -> io::Result<Option<u64>> {
     Ok(markers(storage)?.map(|(_, lineage)| lineage).max())
 }
 
-/// Lets this server start again. Blocks.
+/// Removes the marker files that keep a server excluded by a recovery from starting. Does blocking I/O.
 pub(crate) fn clear(storage: &Storage) -> io::Result<()> {
     markers(storage)?.try_for_each(|(name, _)| {
         storage.files.remove(&storage.dir.join(name))?;

@@ -104,7 +104,7 @@ impl LogClock {
         ms
     }
 
-    /// The time for a proposal of `command`, where `now` comes from [`Self::lead`].
+    /// The timestamp to put on the log entry for `command`. `now` comes from [`Self::lead`].
     pub(crate) fn stamp(&self, command: &Command, now: u64) -> u64 {
         match command {
             // A forward step of the wall clock must not permanently delete unexpired tokens.

@@ -5,7 +5,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
-/// Pause between two requests for a read point while this server has no state.
+/// The pause between read index requests while this server has no state yet.
 const RETRY: Duration = Duration::from_millis(50);
 /// How long the log must be idle before the commit index is persisted separately.
 const COMMIT_SAVE_DELAY: Duration = Duration::from_millis(200);
@@ -58,7 +58,7 @@ async fn save_commit_index(shared: &Shared) {
     while applied.changed().await.is_ok() {
         sleep(COMMIT_SAVE_DELAY).await;
         if applied.has_changed().is_ok_and(|changed| !changed) && shared.log.flush().await.is_err() {
-            // The log has reported the failure, and takes no more writes.
+            // Nothing to do about the failed flush: the Raft log has already reported it and accepts no more writes.
             return;
         }
     }

@@ -51,7 +51,7 @@ mod tests {
         peer_logs.record(me, now, at(6));
         assert!(peer_logs.acknowledged(me, now, at(7)) && peer_logs.acknowledged(me, now, at(4)));
         assert!(!peer_logs.acknowledged(me, now, at(8)) && !peer_logs.acknowledged(me, now, None));
-        // Another leader may have replaced uncommitted entries in between.
+        // An acknowledgement does not count under a later vote: another leader may have replaced uncommitted entries meanwhile.
         assert!(!peer_logs.acknowledged(me, later, at(4)));
         peer_logs.forget(me);
         assert!(!peer_logs.acknowledged(me, now, at(4)));

@@ -42,7 +42,7 @@ mod tests {
         type_config::{Entry, LogId, Payload, Vote, index},
     };
 
-    /// Takes and returns requests as (time in ms, number of entries, commit index). The stream ends at 100 ms.
+    /// Plays `script` for 100 ms and returns the append requests sent. Both are `(time in ms, entry count, commit index)`.
     async fn sent(script: &[(u64, usize, u64)]) -> Vec<(u64, usize, u64)> {
         let start = Instant::now();
         let at = |ms| tokio::time::sleep_until(start + Duration::from_millis(ms));

@@ -24,7 +24,7 @@ const BATCH_MAX: usize = 1024;
 /// Maximum time for which an uncommitted batch delays the next batch.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
-/// Submits proposals in the order of their arrival until consensus ends.
+/// Submits proposals to openraft in arrival order until Raft shuts down.
 pub(crate) async fn run(shared: Arc<Shared>, queue: mpsc::Receiver<Queued>) {
     tokio::select! {
         biased;

@@ -11,12 +11,12 @@ const STUCK_AFTER: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(crate) struct RefusedVotes {
     throttle: LogThrottle,
-    /// The first refusal since a leader was last heard from.
+    /// When this server first refused a vote after its last contact with a leader.
     since: Option<Instant>,
 }
 
 impl RefusedVotes {
-    /// Logs a refusal. A recovery is suggested only when elections keep failing, because it can lose writes.
+    /// Logs a refused vote request. Suggests a cluster recovery, which can lose writes, only when elections keep failing.
     pub(crate) fn log(&mut self, candidate: ServerId, last_contact: Option<Instant>) {
         let is_stuck = self.is_stuck(last_contact, Instant::now());
         if !self.throttle.allows() {

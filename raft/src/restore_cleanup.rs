@@ -1,4 +1,4 @@
-//! Discards stalled restores, and purges the chunks of those that have ended.
+//! Discards stalled snapshot restores, and purges the chunks of ended restores from the Raft log.
 
 use crate::{RaftHandle, shared::Shared, type_config::index};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -31,7 +31,7 @@ pub(crate) async fn purge_ended(shared: Arc<Shared>) {
         let mut done = 0;
         while let Ok(upto) = wanted.wait_for(|upto| *upto > done).await.map(|upto| *upto) {
             done = upto;
-            // Right after a start, the metrics show neither the applied index nor the snapshot yet.
+            // Wait for openraft's metrics, which show neither the applied index nor the snapshot right after startup.
             if shared.raft.metrics().wait_until(|m| index(m.last_applied.as_ref()) >= upto).await.is_err() {
                 return;
             }

@@ -27,7 +27,7 @@ pub(crate) fn chunk_at(log: &LogStore, index: u64) -> io::Result<Bytes> {
     Err(io::Error::other(format!("log entry {index} no longer holds its chunk")))
 }
 
-/// The restores that this server has applied.
+/// Tracks the snapshot restores that this server applies, so that their chunks can be purged from the log.
 #[derive(Default)]
 pub struct Restores {
     last_chunk: Mutex<Option<Instant>>,
@@ -43,7 +43,7 @@ impl Restores {
         }
     }
 
-    /// Records a command that was applied at `index`. `is_restoring` describes the state after it.
+    /// Records that `command` was applied at `index`. `is_restoring` is whether a snapshot restore is in progress afterwards.
     pub(crate) fn applied(&self, log: &LogStore, index: u64, command: &Command, is_restoring: bool) {
         if matches!(command, Command::RestoreChunk { .. }) {
             *self.last_chunk.lock() = Some(Instant::now());

@@ -30,7 +30,7 @@ impl RoundTrip {
     }
 }
 
-/// Round trips to all members, measured by heartbeats.
+/// The round-trip times to all Raft members, measured by heartbeats.
 pub struct RoundTrips {
     timing: Timing,
     known: Mutex<BTreeMap<ServerId, RoundTrip>>,
@@ -56,7 +56,7 @@ impl RoundTrips {
         }
     }
 
-    /// Whether the member answered one of the last heartbeats.
+    /// Whether `member` has missed at most two heartbeats since it last responded.
     pub fn is_answering(&self, member: ServerId) -> bool {
         self.known.lock().get(&member).is_some_and(|known| known.missed <= 2)
     }

@@ -1,4 +1,4 @@
-//! The state that the handle and the tasks of one server share.
+//! The state shared by a server's `RaftHandle` and its background tasks.
 
 use crate::{
     Peer, ServerId,
@@ -76,7 +76,7 @@ pub(crate) struct Shared {
     pub(crate) askers: parking_lot::Mutex<BTreeMap<ServerId, Instant>>,
     pub(crate) trips: Arc<RoundTrips>,
     pub(crate) peer_logs: Arc<PeerLogState>,
-    /// Ends this handle's own tasks.
+    /// The shutdown signal for this Raft instance's background tasks.
     pub(crate) stop: Shutdown,
     pub(crate) tasks: Tasks,
 }
@@ -117,7 +117,7 @@ impl Shared {
     ) -> io::Result<T> {
         blocking(self.inline, act).await
     }
-    /// Runs `task` until consensus or the agent ends.
+    /// Spawns `task`, which is cancelled when Raft or the agent shuts down.
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let (stop, shutdown) = (self.stop.clone(), self.tasks.shutdown().clone());
         self.tasks.spawn(name, async move {

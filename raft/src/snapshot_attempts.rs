@@ -6,7 +6,7 @@ use std::{io, sync::Arc};
 
 #[derive(Default)]
 struct State {
-    /// The last index at which the size of a snapshot was known, and that size.
+    /// The most recently known snapshot size, as `(log index, bytes)`.
     size: (u64, u64),
     failure: Option<Arc<io::Error>>,
     failures: u64,
@@ -29,7 +29,7 @@ impl SnapshotAttempts {
         bytes + log.bytes_after(index)
     }
 
-    /// Records and logs the outcome of an attempt.
+    /// Records and logs the outcome of an attempt to write a snapshot.
     pub(crate) fn ended(&self, failure: Option<io::Error>) {
         let mut state = self.0.lock();
         match (&state.failure, &failure) {

@@ -4,7 +4,7 @@ use crate::{log_store::LogStore, snapshot::SnapshotFile};
 use parking_lot::Mutex;
 use std::io;
 
-/// The newest snapshot, with its last index.
+/// Determines the format version of the data on disk. Holds the newest snapshot and its last log index.
 #[derive(Default)]
 pub struct StoredFormat(Mutex<Option<(u64, SnapshotFile)>>);
 
@@ -18,7 +18,7 @@ impl StoredFormat {
 
     /// Returns the stored format. This reads the snapshot's header from disk.
     pub(crate) fn get(&self, log: &LogStore) -> io::Result<u8> {
-        // The lock is held so that the log cannot be purged for a newer snapshot meanwhile.
+        // Hold the lock while reading the log's format, so that the log cannot be purged for a newer snapshot in between.
         let newest = self.0.lock();
         let format = log.format_after(newest.as_ref().map_or(0, |(index, _)| *index));
         newest.as_ref().map_or(Ok(format), |(_, file)| Ok(format.max(file.format()?)))

@@ -197,7 +197,7 @@ def keys() -> dict[str, list[Json]]:
         for key, kind, rest in rows
         if kind in VALUES and not LEFT_OUT.match(key)
     }
-    # An absolute path would be outside the test's directory.
+    # Path settings get only relative values, because an absolute path would be outside the test's directory.
     files = re.compile(r".*(_dir|_file|ca_path|socket_path|\.dir)$")
     return {
         key: ["", "a", "a/b"]

@@ -1,4 +1,4 @@
-"""Responses in a form that can be compared between products and between runs."""
+"""Normalizes responses so that they can be compared between Consul and Praetor, and between runs."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def comparable(value: Json) -> Json:
 
 
 def is_own(record: Json) -> bool:
-    """Whether the agents wrote the record at startup, in steps that depend on timing."""
+    """Whether the agents registered this record themselves at startup, which makes its history timing-dependent."""
     return record.get("Node") in AGENTS or record.get("Service") == "consul"
 
 
@@ -98,7 +98,7 @@ def of_json(label: str, text: str) -> Json:
 
 
 def of_dns(response: dns.message.Message, rename: Callable[[str], str]) -> Answer:
-    """Records are sorted, because both products shuffle them. An SOA record has the time as its serial, so only its name is kept."""
+    """Normalizes a DNS response: sorts the shuffled records, and keeps only the name of an SOA, whose serial is a time."""
 
     def records(section: Json) -> list[str]:
         lines = [f"{rrset.name} SOA" if rrset.rdtype == dns.rdatatype.SOA else rrset.to_text() for rrset in section]

@@ -1,4 +1,4 @@
-"""Requests for ACL objects, and the tokens with generated rules that send the requests of other areas."""
+"""Generates requests for ACL objects, and tokens with random rules for the requests of other API areas."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NAMED_RESOURCES = {
 
 
 def rules(r: Dice) -> str:
-    """A valid policy."""
+    """Generates the rules of a random, valid ACL policy."""
     blocks = {}
     for _ in range(r.randint(3, 9)):
         resource = r.choice([*NAMED_RESOURCES, "service", "service", "node"])

@@ -68,7 +68,7 @@ def register(r: Dice) -> Step:
 
 
 def register_valid(r: Dice) -> Step:
-    """A registration that succeeds, for the areas that only need instances to read."""
+    """Generates a valid catalog registration, for tests of other APIs that only need instances to read."""
     node, instance = r.choice(NODES), service(r)
     own = r.some(0.7, ServiceID=instance.get("ID", instance["Service"]))
     body = (

@@ -163,7 +163,7 @@ def inline_certificate(r: Dice) -> Json:
 
 
 def entry_step(r: Dice, entry: Json) -> Step:
-    """Writes, deletes or reads the entry."""
+    """Generates a request that writes, deletes or reads the config entry."""
     kind = entry["Kind"]
     path = f"config/{kind}/{entry.get('Name', 'mesh')}"
     # Consul writes the status of these kinds in the background, which can change their index at any time.

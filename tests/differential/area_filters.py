@@ -5,7 +5,7 @@ from __future__ import annotations
 from area_catalog import register_valid
 from steps import NODES, SERVICES, Dice, Step, read, with_query
 
-# Selectors, each with values that it can have.
+# Maps each filter selector to sample values.
 Selectors = dict[str, list[str]]
 
 NODE: Selectors = {

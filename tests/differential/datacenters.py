@@ -1,4 +1,4 @@
-"""A server and a client agent of one product, with ACLs, on loopback addresses of their own."""
+"""Runs a Consul or Praetor datacenter with ACLs: one server and one client agent, each on its own loopback address."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Connection:
         return self.finish()
 
     def require(self, method: str, path: str, body: bytes | None = None) -> str:
-        """The body of a request that must succeed."""
+        """Sends a request and returns the response body. Raises unless the status is 200."""
         response = self.send(method, path, body)
         if response.status != http.client.OK:
             message = f"{method} {path}: {response.status} {response.text}"
@@ -74,7 +74,7 @@ class Connection:
         return json.loads(self.require("GET", path))
 
     def lookup(self, name: str, record: str) -> dns.message.Message:
-        """Uses TCP, because a response over UDP has a random subset of the records."""
+        """Sends a DNS query over TCP, because a UDP response has only a random subset of the records."""
         return dns.query.tcp(dns.message.make_query(name, record), self.address, port=8600, timeout=TIMEOUT)
 
     def use_for_dns(self, token: str) -> None:
@@ -93,7 +93,7 @@ def configuration(name: str, address: str, server: str) -> Json:
         "log_level": "warn",
         "disable_update_check": True,
         "disable_coordinates": True,
-        # Consul's cache of central defaults would outlive the reset between episodes.
+        # Disabled because Consul's cache of central service defaults would survive the reset between test episodes.
         "enable_central_service_config": False,
         "performance": {"raft_multiplier": 1},
         "connect": {"enabled": True},
@@ -102,7 +102,7 @@ def configuration(name: str, address: str, server: str) -> Json:
 
 
 class Datacenter:
-    """Agents whose addresses start with `network`."""
+    """A server and a client agent whose IP addresses have the prefix `network`."""
 
     def __init__(self, binary: Path, directory: Path, network: str) -> None:
         self.binary, self.directory, self.network = binary, directory, network
@@ -145,7 +145,7 @@ class Datacenter:
     def empty_agents(self, query: str = "") -> None:
         for agent in self.agents.values():
             for kind in ("service", "check"):
-                # Removing a service also removes its sidecar.
+                # List again after each deregistration, because removing a service also removes its sidecar.
                 while left := agent.get(f"/v1/agent/{kind}s{query}"):
                     agent.require("PUT", f"/v1/agent/{kind}/deregister/{min(left)}{query}")
 

@@ -1,4 +1,4 @@
-"""Deliberate differences that depend on earlier requests, which a rule in `known.txt` cannot see."""
+"""Recognizes deliberate differences from Consul that depend on earlier requests, which `known.txt` rules cannot see."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ def the_index_is_fixed(steps: list[Step]) -> bool:
 
 
 def a_template_duplicated_an_identity(steps: list[Step]) -> bool:
-    """Only the identities of `db` have datacenters."""
+    """Whether `db`, the only service whose identities list datacenters, got both an identity and a templated policy."""
     return all(any(text in (step.body or "") for step in steps) for text in ('"ServiceName": "db"', '"TemplateVariables": {"Name": "db"}'))
 
 

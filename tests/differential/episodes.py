@@ -26,7 +26,7 @@ class Area(NamedTuple):
 
 
 class Episode(NamedTuple):
-    """The steps, and the agent that receives them."""
+    """One test case: a sequence of requests and the agent that receives them."""
 
     agent: str
     steps: list[Step]

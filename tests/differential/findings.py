@@ -1,4 +1,4 @@
-"""Differences between the products, and the rules in `known.txt` that accept the deliberate ones."""
+"""Differences between Consul and Praetor, and the rules in `known.txt` that accept the deliberate ones."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def compare(steps: list[Step], praetor: Answer, consul: Answer) -> Iterator[Find
 
 
 def states_diverge(step: Step, praetor: Answer, consul: Answer) -> bool:
-    """Whether only one product applied a write."""
+    """Whether only one of Consul and Praetor applied a write."""
 
     def applied(answer: Answer) -> bool:
         return answer.status == HTTPStatus.OK and answer.body is not False
@@ -125,7 +125,7 @@ def known_rules() -> Iterator[Rule]:
 
 
 class Report:
-    """Counts the episodes of an area, and the kinds of findings that no rule accepts."""
+    """Counts the test episodes of one API area, and the kinds of differences that no `known.txt` rule accepts."""
 
     def __init__(self, area: str) -> None:
         self.area = area
@@ -135,7 +135,7 @@ class Report:
         self.differing: list[str] = []
 
     def add(self, name: str, episode: Iterable[Finding]) -> Iterator[Finding]:
-        """Yields the first finding of each new kind, once the episode has ended."""
+        """Consumes an episode's findings, then yields the first unaccepted finding of each kind not seen before."""
         unknown = [finding for finding in episode if not any(rule.accepts(finding) for rule in self.rules)]
         self.episodes += 1
         self.differing += [name] if unknown else []
@@ -145,7 +145,7 @@ class Report:
             self.kinds.add(finding.kind)
 
     def conclude(self) -> bool:
-        """Prints the counts, and the episodes that differ. Returns whether the area passes."""
+        """Prints how many episodes agree between Consul and Praetor, and which do not. Returns whether the API area passes."""
         others = f"; not {', '.join(self.differing)}" if self.differing else ""
         print(f"{self.area}: {self.episodes - len(self.differing)} of {self.episodes} episodes agree{others}", flush=True)
         return self.episodes > 0 and not self.differing

@@ -82,7 +82,7 @@ State = dict[Row, Json]
 
 
 def rows(agent: Connection) -> Iterator[tuple[Row, Json]]:
-    """Everything that the generated requests can change."""
+    """Reads all stored records that the generated requests can change."""
 
     def listed(path: str) -> Json:
         response = agent.send("GET", "/v1/" + path)
@@ -231,7 +231,7 @@ def main() -> bool:
     with tempfile.TemporaryDirectory() as directory, running(flags.praetor, Path(directory) / "praetor", "127.0.1") as datacenter:
         results = [episode(datacenter, area, seed, changes) for area in flags.areas for seed in flags.seeds]
     print(f"{sum(results)} of {len(results)} episodes pass; allowed changes by table: {dict(changes)}")
-    # A run in which every write is refused has checked nothing.
+    # Require at least one change: a run in which every write was refused has checked nothing.
     return all(results) and bool(changes)
 
 

@@ -1,4 +1,4 @@
-"""Sends the steps of an episode to one product."""
+"""Sends the requests of a test episode to a Consul or Praetor datacenter."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Player:
         return int((record["Node"] if path.startswith("catalog/node/") and record else record).get("ModifyIndex", 0))
 
     def fill(self, text: str) -> str:
-        """Replaces the placeholders. In JSON, an index becomes a number."""
+        """Substitutes actual values for a request's placeholders. In JSON, an index placeholder becomes a number."""
 
         def created(match: re.Match[str]) -> str:
             ids, n = self.created[match[1]], int(match[2])
@@ -46,7 +46,7 @@ class Player:
         return re.sub(r"\$([A-Z])(\d)", created, text)
 
     def rename(self, text: str) -> str:
-        """Replaces generated IDs and the addresses of the agents."""
+        """Replaces server-generated IDs and agent addresses with stable placeholders."""
         names = {uuid: f"${letter}{n}" for letter, ids in self.created.items() for n, uuid in enumerate(ids)}
 
         def name(match: re.Match[str]) -> str:

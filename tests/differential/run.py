@@ -34,7 +34,7 @@ def answers_of(consul: Datacenter, episode: Episode) -> Iterator[Answer]:
 
 
 def findings_of(praetor: Datacenter, episode: Episode, expected: Iterable[Answer]) -> Iterator[Finding]:
-    """Plays an episode up to the first write that only one product applies."""
+    """Plays an episode against Praetor and compares with Consul's responses, up to the first write that only one applies."""
     player = Player(praetor, episode.agent)
     with contextlib.closing(Watchers(player, episode.steps)) as watchers:
         for n, (step, theirs) in enumerate(zip(episode.steps, expected, strict=True), 1):

@@ -89,7 +89,7 @@ LEFT_OUT = re.compile(
 
 
 def prepare(praetor: Path, directory: Path) -> None:
-    """Writes the files that the settings name."""
+    """Creates the files, such as TLS certificates, that the tested configurations refer to."""
     for arguments in (["ca", "create"], ["cert", "create", "-server"]):
         subprocess.run([praetor, "tls", *arguments], cwd=directory, capture_output=True, check=True)
     ca = (directory / "consul-agent-ca.pem").read_text()
@@ -123,7 +123,7 @@ def mutate(seed: int) -> Json:
 
 
 def cases(seeds: range) -> Iterator[tuple[File, str | None]]:
-    """Files, with the verdict that each must get if that is known."""
+    """Yields configuration files, each with its expected verdict if that is known."""
     for verdict, chosen in CHOSEN.items():
         yield from ((file_of("file.hcl", settings), verdict) for settings in chosen)
     for seed in seeds:
@@ -132,7 +132,7 @@ def cases(seeds: range) -> Iterator[tuple[File, str | None]]:
 
 
 def validate(praetor: Path, directory: Path, names: list[str]) -> tuple[str, str]:
-    """The verdict and the messages."""
+    """Runs `praetor validate` and returns its verdict and output."""
     before = set(directory.rglob("*"))
     done = subprocess.run([praetor, "validate", *names], cwd=directory, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     assert done.returncode in {0, 1}, done.stderr
@@ -141,7 +141,7 @@ def validate(praetor: Path, directory: Path, names: list[str]) -> tuple[str, str
 
 
 def startup_failure(praetor: Path, directory: Path, names: list[str]) -> str | None:
-    """The log of an agent that exits instead of starting."""
+    """Starts an agent and returns its log if it exits during startup."""
     arguments = [str(praetor), "agent", *(f"-config-file={name}" for name in names)]
     with subprocess.Popen(arguments, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as agent:
         deadline = threading.Timer(TIMEOUT, agent.kill)

@@ -79,7 +79,7 @@ def with_query(path: str, options: dict[str, str]) -> str:
 
 
 class Dice(Random):
-    """The random choices of one episode."""
+    """The random generator for one test episode."""
 
     def chance(self, probability: float) -> bool:
         return self.random() < probability
@@ -99,7 +99,7 @@ class Dice(Random):
         return {name: value for name, value in fields.items() if self.chance(probability)}
 
     def options(self, path: str, /, **options: str) -> str:
-        """The path with some of the query parameters. An underscore in a name stands for a hyphen."""
+        """Adds a random subset of `options` to `path` as query parameters. Underscores in names become hyphens."""
         return with_query(path, {name.replace("_", "-"): value for name, value in self.some(0.3, **options).items()})
 
     def index(self, path: str) -> str:

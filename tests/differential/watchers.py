@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from steps import Step
 
 WATCHERS = 4
-# Longer than any scheduling delay, and shorter than the `wait` of the queries.
+# Seconds within which a blocking query must wake: longer than any scheduling delay, shorter than the query's `wait`.
 WAKE_TIMEOUT = 20
-# Reads that do not block on an index.
+# Endpoints that do not support index-based blocking queries.
 NOT_BLOCKING = re.compile(r"^/v1/(agent/|query/[^/]+/(execute|explain)|connect/intentions/check)")
 
 
@@ -67,7 +67,7 @@ class Watcher:
 
 
 class Watchers:
-    """Watches the first reads of an episode that use the management token, whose permissions do not change."""
+    """Holds blocking queries for an episode's first reads with the management token, whose permissions never change."""
 
     def __init__(self, player: Player, steps: list[Step]) -> None:
         reads = [step for step in steps if step.method == "GET" and not step.token and not NOT_BLOCKING.match(step.path)]

@@ -60,7 +60,6 @@ def for_each(numbers: Iterable[int], action: Callable[[int], None]) -> None:
 
 
 def controller_pods(release: Release) -> list[Json]:
-    """The pods of the controller."""
     return release.cluster.items(release.namespace, "pods", "component=connect-injector")
 
 

@@ -1,4 +1,4 @@
-"""Catalog sync in both directions."""
+"""Tests catalog sync from Kubernetes to Praetor and back."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def sync_process(
 @scenario
 def services_are_registered(release: Release) -> None:
     cluster = release.cluster
-    # Other scenarios may add nodes of their own.
+    # Pick the Kubernetes node by its address, because other scenarios may have added nodes.
     nodes = cluster.items("default", "nodes")
     node = next(n for n in nodes if cluster.node in json.dumps(n["status"]))["metadata"]["name"]
     with cluster.namespace("sync-services") as ns:
@@ -136,7 +136,7 @@ def services_are_registered(release: Release) -> None:
             release, consul_ns, "sync-edge", [f"{cluster.node}:{node_port} passing"]
         )
 
-        # A bad annotation is reported, and the instances still follow their endpoints.
+        # An invalid annotation produces an Event, and the service's instances stay in sync with its endpoints.
         cluster.apply(ns, service("web", {"service-port": "grpc"}))
         events = until(
             "the Service has an Event",

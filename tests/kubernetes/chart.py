@@ -27,7 +27,7 @@ def test(function: Callable[[], None]) -> Callable[[], None]:
 
 
 def equal(found: object, wanted: object) -> None:
-    """Fails unless both are equal."""
+    """Fails unless `found` equals `wanted`."""
     expect(found == wanted, f"expected {wanted!r}, found {found!r}")
 
 
@@ -67,7 +67,7 @@ class Rendered:
         return {o["metadata"]["name"] for o in self.objects if o["kind"] == kind}
 
     def get(self, kind: str, name: str) -> Json:
-        """The object `consul-<name>`."""
+        """Returns the rendered object of this kind that is named `consul-<name>`."""
         found = [o for o in self.objects if o["kind"] == kind and o["metadata"]["name"] == f"consul-{name}"]
         expect(len(found) == 1, f"{len(found)} objects {kind} consul-{name}")
         return found[0]
@@ -81,7 +81,7 @@ class Rendered:
         return [o["spec"]["template"] for o in self.objects if "template" in o.get("spec", {})]
 
     def plan(self, job: str) -> Json:
-        """The plan of `praetor-k8s setup JOB`."""
+        """The `plan` setting that the chart passes to the container that runs `praetor-k8s setup JOB`."""
         (container,) = [c for pod in self.pods() for c in pod["spec"]["containers"] if c["command"][-2:] == ["setup", job]]
         return json.loads(container["env"][0]["value"])["plan"]
 
@@ -113,7 +113,7 @@ def nested(flat: dict[str, Json]) -> Json:
 
 
 def refused(flat: dict[str, Json], *messages: str) -> None:
-    """Expects an error that contains all messages."""
+    """Expects rendering with the values `flat` to fail with an error that contains all `messages`."""
     try:
         template(CHART, nested(flat))
     except Failure as error:
@@ -406,7 +406,7 @@ def contradictions_are_refused() -> None:
 
 
 def undocumented(schema: Json, defaults: Json, prefix: str = "") -> Iterator[str]:
-    """The paths that the schema accepts but values.yaml lacks."""
+    """Yields the value paths that the chart's schema accepts but values.yaml lacks."""
     for key, inner in schema.get("properties", {}).items():
         if key not in defaults:
             yield prefix + key

@@ -75,7 +75,7 @@ def problems(release: Release, namespace: str) -> list[str]:
 
 
 def wait_for_finding(release: Release, args: list[str], target: str, text: str) -> None:
-    """Waits until `status` fails with a finding about `target` that contains `text`."""
+    """Waits until `praetor k8s status` fails with a finding about `target` that contains `text`."""
 
     def probe() -> bool:
         done = release.cli(
@@ -298,7 +298,7 @@ def status_names_sidecars_with_another_ca_or_without_servers(release: Release) -
             wait_for_finding(release, ["-n", ns], f"Pod {ns}/web", "CA certificate is out of date")
         finally:
             set_ca(original["tls.crt"])
-            # The kubelet may have given the injector the other certificate meanwhile.
+            # Restart the injector too, because the kubelet may have mounted the test's substitute certificate into it.
             injector = f"deployment/{release.full_name}-connect-injector"
             cluster.kubectl("scale", "-n", release.namespace, servers, "--replicas=1")
             cluster.kubectl("rollout", "restart", "-n", release.namespace, injector)

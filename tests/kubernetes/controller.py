@@ -19,7 +19,7 @@ def log(release: Release) -> str:
 
 
 def leader(release: Release) -> str:
-    """The pod that runs the controllers; empty while there is none."""
+    """The name of the controller pod that holds the leader Lease; empty if there is none."""
     lease = release.cluster.get(release.namespace, "lease", f"{release.full_name}-connect-injector")
     return str(lease["spec"].get("holderIdentity", "")).partition("_")[0]
 
@@ -32,7 +32,7 @@ def restart(release: Release) -> None:
 
 @contextlib.contextmanager
 def deleted_crd(cluster: Cluster, name: str) -> Iterator[None]:
-    """Deletes a CRD with its objects, and creates it again afterwards."""
+    """Deletes a CRD and its objects, and recreates the CRD when the block ends."""
     crd = cluster.get("default", "crd", name)
     crd["metadata"] = {key: value for key, value in crd["metadata"].items() if key in ("name", "labels", "annotations")}
     cluster.kubectl("delete", "crd", name, f"--timeout={TIMEOUT}s")
@@ -45,7 +45,7 @@ def deleted_crd(cluster: Cluster, name: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def without_access(release: Release, resource: str) -> Iterator[None]:
-    """Takes a resource out of the controller's ClusterRole."""
+    """Removes a resource from the controller's ClusterRole for the duration of the block."""
     cluster, name = release.cluster, f"{release.full_name}-connect-injector"
     rules = cluster.get("default", "clusterrole", name)["rules"]
 

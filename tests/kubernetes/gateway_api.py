@@ -34,7 +34,7 @@ FORWARDED = {"X-Forwarded-For": "192.0.2.1"}
 
 
 def resource(kind: str, name: str, spec: Json) -> Json:
-    """An object of the Gateway API or of our own group."""
+    """The manifest of a Gateway API object or of a `consul.hashicorp.com` custom resource."""
     version = f"{GROUP}/v1" if kind in PLURALS else "consul.hashicorp.com/v1alpha1"
     return {"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}
 
@@ -63,7 +63,7 @@ class Edge:
         return direct
 
     def listen(self, *listeners: Json) -> None:
-        """Replaces all listeners but the example's."""
+        """Replaces the Gateway's listeners, keeping the example's HTTP listener on port 80."""
         first = {"name": "http", "protocol": "HTTP", "port": 80, "allowedRoutes": {"namespaces": {"from": "All"}}}
         self.cluster.apply(self.namespace, resource("Gateway", GATEWAY, {"gatewayClassName": "consul", "listeners": [first, *listeners]}))
 
@@ -78,7 +78,7 @@ class Edge:
         headers: dict[str, str] | None = None,
         text: str = "hello from api-v1",
     ) -> None:
-        """Waits until a request has this status. 200 must come from the backend that answers with `text`."""
+        """Waits until a request gets the given status. A 200 must come from the backend that responds with `text`."""
 
         def probe() -> bool:
             response = request(self.address, port, path, headers={"Host": host, **(headers or {})}, tls=tls, server_name=host)
@@ -88,7 +88,7 @@ class Edge:
         until(f"{host}:{port}{path} answers {status}", probe)
 
     def reports(self, target: str, place: str, condition: str, reason: str, namespace: str = "") -> None:
-        """Waits until a condition of `KIND/NAME`, at a JSONPath below its status, has this reason."""
+        """Waits until a status condition of `target` (`KIND/NAME`) has this reason. `place` is a JSONPath below `.status`."""
         path = f'jsonpath={{.status{place}.conditions[?(@.type=="{condition}")].reason}}'
         command = ("get", "-n", namespace or self.namespace, target, "-o", path)
         until(f"{target}{place} has {condition}: {reason}", lambda: self.cluster.kubectl(*command) == reason)
@@ -116,7 +116,7 @@ def extension(kind: str, name: str) -> Json:
 
 
 def check_example(edge: Edge) -> None:
-    """The example routes whole path segments, and the Gateway is programmed once its load balancer has an address."""
+    """Checks that the example route matches whole path segments, and that the Gateway is Programmed once it has an address."""
     edge.answers("/api", 200)
     edge.answers("/api/index.html", 200)
     edge.answers("/apiindex.html", 404)
@@ -229,7 +229,7 @@ def check_named_ports(edge: Edge) -> None:
 
     names = {"transparent": "true", "explicit": "false"}
     for name, transparent in names.items():
-        # The servers listen on loopback, so the sidecar is the only way in.
+        # The HTTP servers listen on loopback, so they are reachable only through the sidecar.
         script = f"for port in 8080 9300; do mkdir /tmp/$port; echo {name} $port >/tmp/$port/index.html; httpd -p 127.0.0.1:$port -h /tmp/$port; done"
         app = {
             "name": "app",
@@ -260,7 +260,7 @@ def check_named_ports(edge: Edge) -> None:
 
 
 def check_listener_access(edge: Edge) -> None:
-    """The access rules of a GatewayPolicy decide by address, path and host, and only on its listener."""
+    """Checks that a GatewayPolicy's access rules match on address, path and host, and affect only the targeted listener."""
 
     def restrict(*access: Json, **fields: Json) -> None:
         target = {"kind": "Gateway", "name": GATEWAY, "sectionName": "private"}
@@ -314,7 +314,7 @@ def check_route_access(edge: Edge) -> None:
 
 
 def check_backend_grant(edge: Edge, other: str) -> None:
-    """A route of another namespace, for a wildcard hostname, reaches the backend only while a grant exists."""
+    """Checks that a wildcard-host route in another namespace reaches the backend only while a ReferenceGrant exists."""
     edge.listen()
     edge.cluster.apply(other, route(edge, "shop", "/shop", [], hostnames=["*.shop.test", "shop.test"]))
     edge.reports("httproute/shop", ".parents[0]", "ResolvedRefs", "RefNotPermitted", other)
@@ -357,7 +357,7 @@ def check_added_certificate(edge: Edge, other: str, context: ssl.SSLContext) -> 
 
 
 def check_https(edge: Edge, other: str) -> None:
-    """Two listeners share port 443. One certificate is local, and the other needs a grant."""
+    """Checks two HTTPS listeners on port 443: one with a same-namespace certificate, one that needs a ReferenceGrant."""
     cluster, directory = edge.cluster, Path(tempfile.mkdtemp(dir=edge.cluster.scratch))
     execute([cluster.programs.praetor, "tls", "ca", "create"], cluster.env, directory=directory)
     listeners = []
@@ -421,7 +421,7 @@ def check_passthrough(edge: Edge) -> None:
 
 
 def check_deleted_crd(edge: Edge) -> None:
-    """Routes stay in effect when they are deleted with their CRD."""
+    """Checks that the config entries of routes survive the deletion of the routes' CRD."""
     before = [entry["Name"] for entry in edge.entries("tcp-route")]
     with controller.deleted_crd(edge.cluster, f"tlsroutes.{GROUP}"):
         until("the entry is reported", lambda: any(before[0] in line and "stay in effect" in line for line in controller.log(edge.release).splitlines()))

@@ -39,7 +39,7 @@ def source(module: str = API, pinned_in: Path = MODULE) -> Path:
 
 
 def install_crds(cluster: Cluster, *kinds: str) -> None:
-    """Installs CRDs of the experimental channel, which has `retry`."""
+    """Installs Gateway API CRDs from the experimental channel, which has HTTPRoute's `retry` field."""
     files = [f"--filename={source()}/config/crd/experimental/{GROUP}_{PLURALS[kind]}.yaml" for kind in kinds]
     # Apply server-side: the CRDs are too large for the last-applied-configuration annotation.
     cluster.kubectl("apply", "--server-side", "--force-conflicts", *files)
@@ -48,7 +48,7 @@ def install_crds(cluster: Cluster, *kinds: str) -> None:
 
 
 def build(mesh: bool) -> None:
-    """Compiles the suite and a backend into `OUT`, without optimization, which would take longer than it saves."""
+    """Compiles the conformance suite and its backend into `OUT`. Optimizing would take longer than it saves."""
     source(f"{API}/conformance")
     flags = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
     module, output, packages = (ECHO, "echo/", "tool") if mesh else (MODULE, "echo-basic", f"{API}/conformance/echo-basic")

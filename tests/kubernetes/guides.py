@@ -91,7 +91,7 @@ class Shop:
         return request(self.address, self.port, self.path, method=method, headers={"Cookie": f"user={user}"})
 
     def shows(self, *texts: str, user: str = "", status: int = 200, times: int = 1, method: str = "GET") -> None:
-        """Waits until the page has all these texts, several times in a row."""
+        """Waits until several consecutive responses for the front page contain all the given texts."""
 
         def probe() -> bool:
             for _ in range(times):
@@ -102,7 +102,7 @@ class Shop:
         until(f"the page shows {texts} with status {status}", probe)
 
     def versions(self, requests: int) -> collections.Counter[str]:
-        """How often each version of reviews serves the page."""
+        """Requests the front page repeatedly, and counts the responses by version of the `reviews` service."""
         return collections.Counter(v for _ in range(requests) for v in re.findall(r"reviews (v\d)", self.get().text) or ["none"])
 
     def call(self, caller: str, url: str) -> str:
@@ -110,7 +110,7 @@ class Shop:
         return self.cluster.exec(NAMESPACE, caller, "app", f"timeout 10 wget -qO- http://{url} 2>&1 || true")
 
     def gets(self, caller: str, url: str, pattern: str) -> None:
-        """Waits until `call` returns something that matches."""
+        """Waits until a request from `caller` to `url` returns a body or error that matches `pattern`."""
 
         def probe() -> bool:
             got = self.call(caller, url)
@@ -154,7 +154,7 @@ def delete_entries(release: Release) -> None:
 
 @slow_scenario
 def the_istio_guide(release: Release) -> None:
-    """Istio's objects become custom resources, which kubectl applies."""
+    """Follows Istio's guide, importing its objects as custom resources that kubectl applies."""
     with bookshop(release, "ingressgateway", 8080, "/") as shop:
         with step("the gateway serves the page from all versions"):
             shop.istio("allow-all", "permissive")
@@ -208,7 +208,7 @@ def the_istio_guide(release: Release) -> None:
 
 @slow_scenario
 def the_app_mesh_guide(release: Release) -> None:
-    """App Mesh's objects are written straight to the servers."""
+    """Follows App Mesh's guide, importing its objects straight into the servers with `-apply`."""
     with bookshop(release, "ingress", 8088, "/shop") as shop:
         with step("nodes, a router and backends"):
             shop.run_import("appmesh", ("mesh", "router-v1"), "-apply")

@@ -136,15 +136,15 @@ class Api:
         return json.loads(response.text or "null")
 
     def get(self, path: str) -> Json:
-        """GET; `None` for 404."""
+        """Sends a GET and returns the decoded response, or `None` for a 404."""
         return self.call("GET", path)
 
     def put(self, path: str, body: Json = None) -> Json:
-        """PUT."""
+        """Sends a PUT and returns the decoded response."""
         return self.call("PUT", path, body)
 
     def delete(self, path: str) -> Json:
-        """DELETE."""
+        """Sends a DELETE and returns the decoded response."""
         return self.call("DELETE", path)
 
 
@@ -176,7 +176,7 @@ class Cluster:
         self.archives: list[Path] = []
         self.env = clean_environment() | {"K8S_LAB": str(directory), "KUBECACHEDIR": str(scratch / "kubectl")}
         script = 'eval "$("$0" env)"; printf "%s\\n" "$KUBECONFIG" "$PATH" "$LAB_HOST" "$LAB_NODE"'
-        # `host` is where pods reach this machine, `node` is where this machine reaches node ports.
+        # Pods reach this machine at the address `host`; this machine reaches NodePorts at the address `node`.
         kubeconfig, path, self.host, self.node = execute(["sh", "-c", script, LAB], self.env).stdout.splitlines()
         self.env |= {"KUBECONFIG": kubeconfig, "PATH": path}
 
@@ -191,11 +191,11 @@ class Cluster:
     def apply(self, namespace: str, *manifests: str | Path | Mapping[str, Json]) -> None:
         """Applies YAML texts, files or objects."""
         texts = [m.read_text() if isinstance(m, Path) else m if isinstance(m, str) else json.dumps(m) for m in manifests]
-        # The first separator makes kubectl read YAML even if the first document is JSON.
+        # The leading `---` makes kubectl parse the input as YAML even if the first document is JSON.
         self.kubectl("apply", "-n", namespace, "-f", "-", stdin="".join(f"---\n{text}\n" for text in texts))
 
     def get(self, namespace: str, kind: str, name: str) -> Json:
-        """One object, or `None`."""
+        """Fetches a Kubernetes object; `None` if it does not exist."""
         return json.loads(self.kubectl("get", "-n", namespace, kind, name, "-o", "json", "--ignore-not-found") or "null")
 
     def items(self, namespace: str, kind: str, selector: str = "") -> list[Json]:
@@ -292,7 +292,7 @@ class Release:
 
     @functools.cached_property
     def config(self) -> Json:
-        """The components' `config.json`."""
+        """The `config.json` that the chart renders for the release's components."""
         maps = self.cluster.items(self.namespace, "configmaps", f"release={self.name}")
         return next(json.loads(m["data"]["config.json"]) for m in maps if '"fullName"' in m["data"].get("config.json", ""))
 

@@ -156,7 +156,7 @@ def pods_keep_their_qos_class_within_a_limit_range(release: Release) -> None:
 
 @slow_scenario
 def changed_fields_are_reported_everywhere(release: Release) -> None:
-    """Admission, `check` and `status` give the same warnings."""
+    """The admission webhook and the `check` and `status` commands give the same warnings."""
     cluster = release.cluster
     with cluster.namespace("injection-fields") as namespace:
         spec = {"selector": {"app": "web"}, "ports": [{"port": 8080}], "internalTrafficPolicy": "Local"}
@@ -213,12 +213,12 @@ def ca_bundle_is_restored(release: Release) -> None:
 
 @slow_scenario
 def probes_follow_the_application(release: Release) -> None:
-    """A TCP probe, and an HTTP probe that is redirected, succeed exactly while the application serves."""
+    """A TCP probe and an HTTP probe that follows a redirect succeed if and only if the application is serving."""
     cluster = release.cluster
     with cluster.namespace("injection-truth") as namespace:
         manifest = pod({})
         template = manifest["spec"]["containers"][0]
-        # The server redirects /status to /status/, which is missing without its index.html.
+        # httpd redirects /status to /status/, which returns 404 until its index.html exists.
         scripts = {"tcp": "", "http": "mkdir /tmp/status; httpd -p 127.0.0.1:8080 -h /tmp;"}
         probes: Json = {"tcp": {"tcpSocket": {"port": 5432}}, "http": {"httpGet": {"port": 8080, "path": "/status"}}}
         timing = {"periodSeconds": 1, "failureThreshold": 1, "timeoutSeconds": 10}

@@ -23,14 +23,14 @@ def isolate_network() -> None:
 
 
 def fetch() -> str:
-    """Downloads the lab's software unless it is cached, and returns the cache directory."""
+    """Downloads the test cluster's software unless it is cached, and returns the cache directory."""
     return execute([LAB, "fetch"], os.environ).stdout.strip()
 
 
 @contextlib.contextmanager
 def running_lab(cache: str, name: str, **variables: str) -> Iterator[Path]:
-    """Starts a lab in this thread's network namespace."""
-    # In the cache directory, the lab can hard-link its software instead of copying it.
+    """Starts a lab (a local Kubernetes test cluster) in this thread's network namespace."""
+    # Create the lab's directory inside the cache, so that its software can be hard-linked instead of copied.
     directory = tempfile.mkdtemp(prefix="test-", dir=cache)
     env = os.environ | variables | {"K8S_LAB": directory}
     # The reaper tears the lab down when its stdin closes, which happens even if this process is killed.
@@ -43,9 +43,9 @@ def running_lab(cache: str, name: str, **variables: str) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def own_lab() -> Iterator[Path]:
-    """Starts a lab in a new network namespace."""
+    """Starts a lab (a local Kubernetes test cluster) in a new network namespace."""
     cache = fetch()
-    # The lab's addresses and the ports of outside servers stay invisible to the host and to other tests.
+    # Hide the cluster's addresses, and the ports of servers run outside Kubernetes, from the host and other tests.
     isolate_network()
     with running_lab(cache, "the cluster") as directory:
         yield directory

@@ -54,7 +54,7 @@ def workload(name: str, command: str, replicas: int, annotations: dict[str, str]
 
 
 def workloads() -> list[Json]:
-    """`api-v1` on each worker. The callers, on the first node, relay the host's connections into the mesh."""
+    """Manifests of `api-v1` on each worker, and of callers on the first node that relay host connections into the mesh."""
     spread = {
         "maxSkew": 1,
         "topologyKey": "kubernetes.io/hostname",
@@ -88,7 +88,7 @@ def last_failure(results: list[Result]) -> float:
 
 
 def summary(results: list[Result]) -> str:
-    """A cell of the report."""
+    """Formats the number of failed requests and the time of the last failure as a table cell."""
     failed = sum(bool(result.error) for result in results)
     return f"{failed} of {len(results):,}" + (f", until {last_failure(results):.0f} s" if failed else "")
 
@@ -144,7 +144,7 @@ class Site:
         self.acknowledged.append(key)
 
     def holds_all_writes(self, server: int) -> bool:
-        """Whether a server's own state has each acknowledged write."""
+        """Whether the local state of `server` contains every acknowledged KV write."""
         rows = self.release.server(server).get("/v1/kv/walk/?recurse&stale") or []
         stored = {row["Key"] for row in rows if row["Key"].encode() in base64.b64decode(row["Value"])}
         lost = set(self.acknowledged) - stored
@@ -152,7 +152,7 @@ class Site:
         return True
 
     def intrude(self, host: str, admitted: list[str]) -> None:
-        """Makes a call that must not succeed."""
+        """Makes a call that must be denied, and adds `host` to `admitted` if it succeeds."""
         with contextlib.suppress(OSError, http.client.HTTPException):
             if GREETING in request(host, PORT).text:
                 admitted.append(host)

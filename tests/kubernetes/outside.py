@@ -14,7 +14,7 @@ from harness import Api, Cluster, execute, until
 
 
 class Outside:
-    """A machine at the lab's host address. Its processes share a working directory and stop with `stack`."""
+    """A simulated VM outside Kubernetes. Its processes run on the host, share a directory and stop when `stack` closes."""
 
     def __init__(self, cluster: Cluster, stack: contextlib.ExitStack) -> None:
         self.cluster = cluster
@@ -69,7 +69,7 @@ class Outside:
         self.envoy("mesh-gateway", "-gateway=mesh", "-register", "-address", address, "-wan-address", address, *args)
 
     def application(self, port: int, text: str) -> None:
-        """Serves `text` on a loopback port."""
+        """Serves `text` over HTTP on a loopback port."""
 
         class Handler(http.server.BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"

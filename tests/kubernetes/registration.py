@@ -1,4 +1,4 @@
-"""Registration from pod state. The pods are bound to a node without a kubelet, so the tests set their status."""
+"""Tests catalog registration of pods. The pods are bound to a node without a kubelet, so the tests set their status."""
 
 from __future__ import annotations
 
@@ -207,7 +207,7 @@ def several_services_select_a_pod(release: Release) -> None:
 
 @slow_scenario
 def the_catalog_is_repaired(release: Release) -> None:
-    """Nothing stale remains after the controller was down, edits are reverted, and a standby takes over."""
+    """The controller removes stale instances after downtime, reverts catalog edits, and fails over to a standby replica."""
     cluster, injector = release.cluster, f"{release.full_name}-connect-injector"
 
     def scale(replicas: int) -> None:

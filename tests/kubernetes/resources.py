@@ -15,7 +15,7 @@ PREFIX = "resources-"
 
 
 def resource(kind: str, name: str, spec: Json, **metadata: Json) -> Json:
-    """A manifest."""
+    """The manifest of a `consul.hashicorp.com` custom resource."""
     return {"apiVersion": "consul.hashicorp.com/v1alpha1", "kind": kind, "metadata": {"name": name, **metadata}, "spec": spec}
 
 
@@ -33,7 +33,7 @@ class Space:
 
     @property
     def query(self) -> str:
-        """Selects the Consul namespace."""
+        """The query parameter that selects this Consul namespace."""
         return f"ns={self.release.consul_namespace(self.name)}"
 
     def apply(self, *manifests: Json) -> None:
@@ -53,7 +53,7 @@ class Space:
         return self.release.api.get(f"/v1/config/{kind}/{name}?{self.query}")
 
     def reaches(self, kind: str, name: str, reason: str = "Synced") -> str:
-        """Waits until the condition has this reason for the current generation, and returns its message."""
+        """Waits until a resource's status condition has this reason for its current generation. Returns the message."""
 
         def probe() -> Json:
             found = self.release.cluster.get(self.name, kind, name)
@@ -91,7 +91,7 @@ def entries_follow_resources(release: Release) -> None:
         here.delete("serviceintentions/another")
         expect(sources() == {"web": "deny"}, f"the younger resource had an effect: {sources()}")
 
-        # The UI adds an intention with this request.
+        # Add an intention behind the controller's back, with the request that the web UI uses.
         release.api.put(f"/v1/connect/intentions/exact?source=other&destination={api}&{here.query}", {"Action": "allow"})
         until("the added intention is removed", lambda: sources() == {"web": "deny"})
 
@@ -116,7 +116,7 @@ def entries_follow_resources(release: Release) -> None:
 
 @slow_scenario
 def the_api_server_enforces_names(release: Release) -> None:
-    """Singletons have fixed names, and the destination of intentions cannot change."""
+    """Singleton resources must have their fixed names, and the destination of a ServiceIntentions is immutable."""
     with space(release, "names") as here:
         for kind, name in (("ProxyDefaults", "global"), ("Mesh", "mesh"), ("ExportedServices", release.config["partition"])):
             expect(f"the name must be {name}" in here.refusal(resource(kind, "other", {})), f"{kind} accepts any name")
@@ -131,7 +131,7 @@ def entries_of_others_are_adopted_only_on_request(release: Release) -> None:
     name = PREFIX + "legacy"
     migrate = {"consul.hashicorp.com/migrate-entry": "true"}
     with space(release, "migration") as here:
-        # Makes the controller create the Consul namespace.
+        # Apply an unrelated resource so that the controller creates the Consul namespace.
         here.apply(resource("ServiceDefaults", PREFIX + "own", {}))
         here.reaches("servicedefaults", PREFIX + "own")
         release.api.put(f"/v1/config?{here.query}", {"Kind": "service-defaults", "Name": name, "Protocol": "grpc"})
@@ -188,7 +188,7 @@ def only_a_deleted_resource_deletes_an_entry(release: Release) -> None:
             expect(state() == before, f"the empty CRDs left {state()}")
         apply()
 
-        # The deletion waits while the CRD cannot be read.
+        # The controller postpones deleting the config entry while it may not read the CRD.
         with controller.without_access(release, "customresourcedefinitions"):
             here.delete(f"serviceresolver/{name}", wait=False)
             here.apply(resource("ServiceResolver", marker, {}))

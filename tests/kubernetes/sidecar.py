@@ -66,7 +66,7 @@ class ClusterDns(threading.Thread):
 
 
 class Pod:
-    """A network namespace, a shared volume and the containers' environment."""
+    """A simulated pod: a network namespace, a shared volume and the containers' environment."""
 
     def __init__(
         self, d: Deployment, name: str, number: int, account: str = "", **settings: Json
@@ -181,12 +181,12 @@ class Pod:
         self.d.processes[self.name].send_signal(signal.SIGTERM)
 
     def exit_status(self, timeout: float = 20) -> int:
-        """The default timeout is below the grace period of 30 s."""
+        """Waits for the sidecar to exit. The default timeout is shorter than the pod's 30 s grace period."""
         return self.d.processes[self.name].wait(timeout)
 
 
 def http(d: Deployment, path: str, body: Json = None) -> Json:
-    """Reads from the server, or writes to it."""
+    """Sends a GET to the server's HTTP API, or a PUT if there is a `body`."""
     write = f"-X PUT -d '{json.dumps(body)}'" if body else ""
     text = d.run(
         f"curl -sS --fail-with-body -H 'X-Consul-Token: {MANAGEMENT}' {write} 127.0.0.1:8500/v1/{path}"
@@ -195,7 +195,7 @@ def http(d: Deployment, path: str, body: Json = None) -> Json:
 
 
 def allow(d: Deployment, prefix: str) -> None:
-    """Lets web request these paths of api."""
+    """Writes an intention that allows `web` to request the paths of `api` under `prefix`."""
     source = {
         "Name": "web",
         "Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": prefix}}],
@@ -280,7 +280,7 @@ def check_init(d: Deployment, web: Pod, api: Pod) -> None:
 
 
 def wrap(d: Deployment, program: str, script: str) -> str:
-    """A command prefix under which `script` replaces a program."""
+    """Returns a command prefix that shadows `program` on the PATH with `script`."""
     directory = d.dir / f"wrapper-{uuid.uuid4()}"
     directory.mkdir()
     (directory / program).write_text(f"#!/bin/sh\nPATH={d.env['PATH']}\n{script}\n")
@@ -429,7 +429,7 @@ def check_new_token(d: Deployment, web: Pod, api: Pod) -> None:
 
 
 def replace_server(d: Deployment, web: Pod) -> None:
-    """The old server vanishes without closing its connections."""
+    """Moves the server to a new address. The old server vanishes without closing its connections."""
     assert outage(web) is None
     d.run(f"ip addr del {ClusterDns.address}/32 dev br0")
     d.kill("server")
@@ -554,7 +554,7 @@ def check_built_in_proxy(d: Deployment, db: Pod, client: Pod) -> None:
 
 
 def check_namespace(d: Deployment) -> Pod:
-    """Login, xDS and DNS use the pod's namespace. This replaces the key that signs the pods' JWTs."""
+    """Checks that login, xDS and DNS use the pod's namespace. As a side effect, replaces the key that signs pod JWTs."""
     d.run("praetor namespace create -name team", ADMIN)
     create_auth_method(d, ADMIN, "-namespace team")
     pod = Pod(

@@ -15,7 +15,7 @@ from harness import Failure, until
 INTERVAL = 0.2
 # Slower requests count as failed. This is below the proxies' connect timeout, so that their retries do not hide a dead pod.
 DEADLINE = 4.5
-# Successes in a row that count as recovery.
+# The number of consecutive successful requests that counts as recovery.
 STREAK = 15
 # Enough threads even if every request runs until its timeout.
 THREADS = 1000
@@ -23,10 +23,10 @@ THREADS = 1000
 
 @dataclass(frozen=True)
 class Result:
-    """One request."""
+    """The outcome of one request."""
 
     sent: float
-    """Seconds after the start of the load."""
+    """When the request was sent, in seconds after the load started."""
     error: str
 
 

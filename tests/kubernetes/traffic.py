@@ -13,10 +13,10 @@ from collections.abc import Iterator
 
 from harness import Cluster, expect, request, until
 
-# Seconds between two requests of a load.
+# Seconds between consecutive requests while generating load.
 PAUSE = 0.05
 
-# Prints one line: the body or the error. A request that stalls for 10 s fails.
+# A shell command that sends one request and prints the body or the error on one line. It times out after 10 s.
 CALL = 'result=$(timeout 10 wget -qO- http://localhost:9001 2>&1) || result="status $? at $(date +%T): $result"; echo $result'
 
 LOAD = f"""
@@ -26,7 +26,7 @@ rm -f /tmp/stop /tmp/stopped; : >/tmp/load
 
 
 class Call(abc.ABC):
-    """One service's requests to another, which answers "hello from" and its name."""
+    """Requests from one service to another. The destination responds with "hello from" and its own name."""
 
     def __init__(self, source: str, destination: str) -> None:
         self.source = source

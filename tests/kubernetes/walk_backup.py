@@ -1,4 +1,4 @@
-"""The chart's snapshot agent, with TLS and ACLs, makes backups that restore."""
+"""Tests that the chart's snapshot agent makes restorable backups with TLS and ACLs enabled."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def bucket(vm: Outside) -> Iterator[dict[str, bytes]]:
 
 
 def saving_instance(release: Release) -> str:
-    """Waits until one instance is registered and has a verified backup, and returns its ID."""
+    """Waits until one snapshot agent is registered and has a verified backup, and returns its ID."""
 
     def probe() -> str:
         instances = release.api.get("/v1/health/service/consul-snapshot")

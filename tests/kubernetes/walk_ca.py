@@ -71,7 +71,7 @@ def trust(release: Release, bundle: str) -> None:
 
 
 def rotate(release: Release, values: Path = VALUES) -> None:
-    """The procedure of docs/reference/helm-chart.md."""
+    """Rotates the agent TLS CA as docs/reference/helm-chart.md describes."""
     cluster = release.cluster
     old = cluster.secret(release.namespace, "consul-ca-cert", "tls.crt")
     execute([cluster.programs.praetor, "tls", "ca", "create", "-days", "3650"], cluster.env, directory=cluster.scratch)
@@ -98,7 +98,7 @@ def rotate(release: Release, values: Path = VALUES) -> None:
 
 
 def metrics(release: Release) -> set[tuple[str, str]]:
-    """The pods and reasons in the metrics of all controller replicas."""
+    """The (pod, reason) labels of the `praetor_k8s_pod_problem` metric, from all controller replicas."""
     replicas = release.cluster.items(release.namespace, "pods", "component=connect-injector")
     text = "".join(request(pod["status"]["podIP"], 9445, "/metrics").text for pod in replicas)
     return set(re.findall(r'^praetor_k8s_pod_problem\{namespace="default",pod="(.*)",reason="(.*)"\} 1$', text, re.MULTILINE))

@@ -23,7 +23,7 @@ def install_secondary(primary: Release, secondary: Release) -> None:
 
 
 def only_nodes_are_reachable(source: Cluster, target: Cluster) -> None:
-    """A server in `source` reaches the node of `target` but not its servers, so only gateways can connect the two."""
+    """Checks that a server in `source` reaches the Kubernetes node of `target` but not its servers, so gateways are needed."""
 
     def connects(address: str) -> bool:
         script = f"curl -sko /dev/null --connect-timeout 2 https://{address}; echo $?"

@@ -1,4 +1,4 @@
-"""The CNI plugin: restricted pods use the transparent proxy, and none starts without its redirection."""
+"""Tests the CNI plugin: restricted pods use the transparent proxy, and none starts before its traffic is redirected."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ RESTRICTED = {
 
 
 def workload(name: str, mesh: bool = True, service_type: str = "ClusterIP") -> list[Json]:
-    """A pod that serves its name on all addresses, with its ServiceAccount and Service."""
+    """Manifests of a pod that serves its name over HTTP on all addresses, and of its ServiceAccount and Service."""
     serve = f"echo {name} >/tmp/index.html; trap exit TERM; httpd -f -p 8080 -h /tmp & wait"
     container = {"name": "app", "image": APP_IMAGE, "command": ["sh", "-c", serve], "ports": [{"containerPort": 8080}]}
     annotations = {"consul.hashicorp.com/connect-inject": str(mesh).lower(), "consul.hashicorp.com/app-shutdown-delay-seconds": "0"}
@@ -56,17 +56,17 @@ def on_node(cluster: Cluster, *command: str, stdin: str = "") -> str:
 
 
 def network(cluster: Cluster) -> Json:
-    """The node's network configuration."""
+    """Reads the node's CNI configuration."""
     return json.loads(on_node(cluster, "cat", CONFIGURATION))
 
 
 def chained(cluster: Cluster) -> None:
-    """Waits until the plugin is in the chain."""
+    """Waits until `praetor-cni` is the last plugin in the node's CNI chain."""
     until("the plugin is chained", lambda: network(cluster)["plugins"][-1] == {"type": "praetor-cni"})
 
 
 def containers(cluster: Cluster, pod: Json, kind: str) -> list[str]:
-    """The runtime's IDs of a pod's `sandbox`, or of each `container`."""
+    """The containerd IDs of a pod's sandbox or containers. `kind` is `sandbox` or `container`."""
     labels = f'labels."io.kubernetes.pod.uid"=={pod["metadata"]["uid"]},labels."io.cri-containerd.kind"=={kind}'
     return on_node(cluster, "ctr", "-n", "k8s.io", "containers", "list", "-q", labels).split()
 
@@ -93,20 +93,20 @@ def call(cluster: Cluster, source: str, destination: str) -> bool:
 
 
 def redirected(cluster: Cluster, name: str) -> None:
-    """`api` accepts only mutual TLS, so a call to it shows that outbound traffic is redirected."""
+    """Checks that a pod's traffic is redirected both ways: it reaches the mTLS-only `api`, and refuses plain HTTP."""
     until(f"{name} reaches api", lambda: call(cluster, name, "api"))
     expect(not is_open(cluster, name), f"plain HTTP reaches {name}")
 
 
 def waits(cluster: Cluster, name: str) -> None:
-    """Expects a pod whose init container waits for the agent, and whose application does not run."""
+    """Checks that the pod's init container is waiting for the CNI agent and that its application is not running."""
     until(f"{name} waits", lambda: "waiting for the CNI agent" in cluster.kubectl("logs", "-n", NAMESPACE, name, "-c", INIT))
     statuses = cluster.get(NAMESPACE, "pod", name)["status"]["containerStatuses"]
     expect(not [status for status in statuses if "running" in status["state"]], f"{name} runs: {statuses}")
 
 
 def agent(release: Release) -> Json:
-    """The node agent's pod."""
+    """The pod of the CNI node agent."""
     [pod] = release.cluster.items(release.namespace, "pods", "component=cni")
     return pod
 
@@ -129,7 +129,7 @@ def check(cluster: Cluster, name: str) -> str:
 
 @contextlib.contextmanager
 def without_agent(release: Release) -> Iterator[None]:
-    """Takes the agent off the node, as an upgrade does."""
+    """Removes the CNI agent from the node for the duration of the block, as an upgrade does."""
 
     def select(value: str | None) -> None:
         patch = json.dumps({"spec": {"template": {"spec": {"nodeSelector": {"absent": value}}}}})
@@ -186,7 +186,7 @@ def run(release: Release) -> None:
             expect((output := check(cluster, "plain")).startswith("the CNI agent did not check"), output)
             redirected(cluster, "web")
             cluster.apply(NAMESPACE, *workload("late"))
-            # As after a reboot, the kubelet gives this pod a new network namespace.
+            # Kill the sandbox, so that the kubelet gives the pod a new network namespace as after a reboot.
             kill(cluster, cluster.get(NAMESPACE, "pod", "web"), "KILL", "sandbox", "container")
             waits(cluster, "late")
             waits(cluster, "web")

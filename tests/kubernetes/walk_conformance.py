@@ -38,7 +38,7 @@ WAITS = (
 
 
 def load_backends(cluster: Cluster) -> None:
-    """Imports an image under each name that the suite's manifests use."""
+    """Imports a backend image under each image name that the conformance suite's manifests use."""
     suite = source(f"{API}/conformance")
     manifests = [suite / "base/manifests.yaml", *suite.glob("tests/*.yaml")]
     # The UDP tests, whose backend is CoreDNS, do not run. A stand-in image is still needed, as all tests wait for that pod.
@@ -79,7 +79,7 @@ def static_addresses(cluster: Cluster) -> Json:
 
 
 def options(tests: Sequence[str], report: Path) -> Json:
-    """The suite's options that do not depend on the profiles."""
+    """The conformance suite's options that are common to all profiles."""
     common = {
         "cleanupBaseResources": False,
         # Most tests wait for every gateway in their namespace, even other tests' gateways. Requests still run in parallel.
@@ -89,7 +89,7 @@ def options(tests: Sequence[str], report: Path) -> Json:
     if tests:
         return common | {"timeoutConfig": timeouts | dict.fromkeys(WAITS, "20s") | {"namespacesMustBeReady": "120s"}}
     version = re.findall(r'(?m)^version = "(.*)"', (ROOT / "Cargo.toml").read_text())[0]
-    # The suite refuses empty fields.
+    # The conformance suite rejects empty implementation fields, hence the "none" values.
     project = {"organization": "Praetor", "project": "Praetor", "version": version, "url": "none", "contact": ["none"]}
     return common | {"timeoutConfig": timeouts, "implementation": project, "reportOutputPath": str(report)}
 
@@ -105,7 +105,7 @@ def run_suite(release: Release, settings: Json, tests: Sequence[str], flags: Seq
     cluster = release.cluster
     file = cluster.scratch / "conformance.json"
     file.write_text(json.dumps(settings))
-    # In the format `test2json`, each result is printed at once.
+    # With `-test.v=test2json`, Go prints each test's result as soon as it ends.
     command = [f"{OUT}/suite", "-test.v=test2json", "-test.parallel=8", f"-conformance-options-file={file}", *flags]
     if tests:
         command.append(f"-test.run=TestConformance/^({'|'.join(tests)})$")

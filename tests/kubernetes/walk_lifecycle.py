@@ -25,7 +25,7 @@ KINDS = ("serviceintentions", "servicedefaults")
 
 
 def create_resources(release: Release) -> None:
-    """Applies the resources and waits for their entries."""
+    """Applies the custom resources and waits until they are synced to config entries."""
     release.cluster.apply("default", RESOURCES)
     for kind in KINDS:
         release.cluster.wait("default", f"{kind}/ledger", "condition=Synced")
@@ -42,7 +42,7 @@ def state(release: Release) -> dict[str, Json]:
 
 
 def unchanged(release: Release, before: dict[str, Json]) -> None:
-    """Fails if anything in an earlier `state` differs now."""
+    """Fails if any item of `before`, an earlier result of `state`, has changed."""
     after = state(release)
     changed = [name for name in before if before[name] != after.get(name)]
     expect(not changed, f"changed: {changed}")
@@ -109,7 +109,7 @@ def helm(release: Release) -> None:
 
 
 def gitops(release: Release) -> None:
-    """`helm template | kubectl apply`, which applies hooks like any other object."""
+    """Tests deployment by `helm template | kubectl apply`, which applies Helm hooks like any other object."""
     cluster, namespace = release.cluster, release.namespace
     selector = f"app=consul,release={release.name}"
     primary = {

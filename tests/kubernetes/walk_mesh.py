@@ -105,7 +105,7 @@ def expect_denied(cluster: Cluster) -> bool:
 
 
 def redirection(release: Release) -> None:
-    """`api-v1` has no upstreams, and `web` accepts only mutual TLS, so these calls succeed only through the transparent proxy."""
+    """Checks calls that need the transparent proxy: `api-v1` has no upstreams, and `web` accepts only mutual TLS."""
     cluster = release.cluster
 
     def reaches(host: str) -> None:

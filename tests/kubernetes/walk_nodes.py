@@ -38,7 +38,7 @@ def upgrade_and_roll_back(site: Site) -> None:
 
         until("the gateway's pods are replaced", is_replaced)
 
-    # The servers of 0.2.0 exit while their Service still routes to them.
+    # Upgrades and rolls back. Writes may fail, because 0.2.0 servers exit while their Service still routes to them.
     with site.measure("`helm upgrade`, and a restart of the application", writes=math.inf):
         release.install(VALUES)
         replaces_the_gateway(is_old=False)
@@ -61,7 +61,7 @@ def drain_each_node(site: Site) -> None:
         for node in WORKERS:
             site.cluster.kubectl("drain", node, "--ignore-daemonsets", "--delete-emptydir-data", f"--timeout={TIMEOUT}s")
             site.cluster.kubectl("uncordon", node)
-    # Spreads the pods again.
+    # Restart `api-v1` to spread its pods over all workers again.
     restart(site, "api-v1")
     site.settle()
 
@@ -97,14 +97,14 @@ def lose(site: Site, name: str, node: str) -> None:
 
 
 def reboot(site: Site) -> None:
-    """Every pod gets a new address."""
+    """Power-cycles all workers, which gives every pod on them a new address."""
     with site.measure("All nodes lose power and boot", calls=math.inf, writes=math.inf):
         power(site.cluster, "off", *WORKERS)
         power(site.cluster, "on", *WORKERS)
 
 
 def rotate_ca(site: Site) -> None:
-    """Follows the manual's procedure."""
+    """Rotates the agent TLS CA under load, following the documented procedure."""
     with site.measure("The agent CA is rotated"):
         walk_ca.rotate(site.release, VALUES)
 

@@ -27,13 +27,13 @@ def run(release: Release) -> None:
 
 
 def is_active(here: Space, kind: str, name: str) -> None:
-    """Waits until a resource reports an open stream."""
+    """Waits until a peering resource reports the state ACTIVE."""
     cluster = here.release.cluster
     until(f"{kind}/{name} is ACTIVE", lambda: cluster.get(here.name, kind, name).get("status", {}).get("state") == "ACTIVE")
 
 
 def accept(here: Space, vm: Outside) -> None:
-    """Kubernetes generates the token."""
+    """Peers with Kubernetes as the acceptor, which generates the peering token."""
     cluster = here.release.cluster
     with step("a PeeringAcceptor writes a token, and the peer dials the mesh gateway"):
         cluster.apply(here.name, FILES / "peering.yaml")
@@ -59,7 +59,7 @@ def accept(here: Space, vm: Outside) -> None:
 
 
 def dial(here: Space, vm: Outside) -> None:
-    """Kubernetes submits the token."""
+    """Peers with Kubernetes as the dialer, which uses the peer's token."""
     with step("a PeeringDialer waits for its Secret, then dials"):
         spec = {"peer": {"secret": {"name": "given", "key": "data", "backend": "kubernetes"}}}
         here.apply(resource("PeeringDialer", "west", spec))

@@ -60,7 +60,7 @@ class Caller:
 
 
 def greetings(cluster: Cluster) -> set[str]:
-    """The responses of the pods of `api-v1` that exist now."""
+    """The response bodies to expect from the current pods of `api-v1`."""
     return {f"hello from {pod['metadata']['name']}" for pod in cluster.items("default", "pods", "app=api-v1")}
 
 

@@ -12,7 +12,7 @@ from walk_restart import three_voters
 
 FILES = EXAMPLES / "secondary"
 APPS = (EXAMPLES / "mesh/api.yaml", FILES / "client.yaml")
-# On the VM: billing's upstream, and billing itself.
+# Ports on the VM: the upstream listener of the `billing` service, and the service itself.
 UPSTREAM_PORT, BILLING_PORT = 19401, 19402
 ANONYMOUS = "00000000-0000-0000-0000-000000000002"
 

@@ -12,7 +12,7 @@ from resources import Space, resource
 
 PREFIX = "consul.hashicorp.com/"
 IDLE = "trap exit TERM; sleep 3600 & wait"
-# Answers with the pod's name.
+# A shell command that serves the pod's name over HTTP on port 8080.
 SERVE = "hostname >/tmp/index.html; httpd -p 8080 -h /tmp"
 
 
@@ -31,7 +31,7 @@ def container(script: str, **fields: Json) -> Json:
 
 
 def server(**fields: Json) -> Json:
-    """A container that answers with the pod's name on port 8080."""
+    """A container that serves the pod's name over HTTP on port 8080."""
     return container(f"{SERVE}; {IDLE}", ports=[{"name": "http", "containerPort": 8080}], **fields)
 
 
@@ -56,7 +56,7 @@ def service(name: str, *ports: int, **spec: Json) -> Json:
 
 
 def allow(destination: str, *sources: str) -> Json:
-    """Intentions that allow calls."""
+    """A ServiceIntentions manifest that allows `sources` to call `destination`."""
     allowed = [{"name": source, "action": "allow"} for source in sources]
     return resource("ServiceIntentions", destination, {"destination": {"name": destination}, "sources": allowed})
 
@@ -84,7 +84,7 @@ def run(here: Space, name: str, script: str) -> str:
 
 
 def call(here: Space, caller: str, address: str) -> str:
-    """The body of a response, or the error."""
+    """Sends a GET from the pod `caller` to `address`, and returns the body or the error."""
     return run(here, caller, f"timeout 10 wget -qO- 'http://{address}' 2>&1 || true")
 
 
@@ -129,7 +129,7 @@ def statefulset_pods_call_each_other(release: Release) -> None:
 
 @slow_scenario
 def peers_form_a_cluster_before_they_are_ready(release: Release) -> None:
-    """Pods of an HTTP service whose readiness depends on reaching each other become ready."""
+    """Pods of an HTTP service become ready even if their readiness probes require reaching each other."""
     with space(release, "quorum", "store") as here:
         quorum = "for peer in store-0 store-1; do timeout 5 wget -qO- $peer.store:8080 | grep -x $peer || exit 1; done"
         probe = {"exec": {"command": ["sh", "-c", quorum]}, "periodSeconds": 1, "timeoutSeconds": 15}
@@ -178,7 +178,7 @@ def probes_keep_their_headers(release: Release) -> None:
     """Rewritten probes send the same Host and headers as the kubelet, including probes of the pod's own native sidecar."""
 
     def recorder(name: str, port: int, headers: dict[str, str], **fields: Json) -> Json:
-        # httpd passes no other headers to a CGI script.
+        # Test with Host and Cookie, because BusyBox httpd does not pass arbitrary headers to a CGI script.
         cgi = "#!/bin/sh\necho $HTTP_HOST $HTTP_COOKIE $QUERY_STRING >/tmp/next; mv /tmp/next /tmp/seen; printf '\\r\\n'"
         script = f'mkdir /tmp/cgi-bin; echo "$CGI" >/tmp/cgi-bin/up; chmod +x /tmp/cgi-bin/up; httpd -p {port} -h /tmp; {IDLE}'
         listed = [{"name": key, "value": value} for key, value in headers.items()]
@@ -265,7 +265,7 @@ def a_restored_pod_rejoins_the_mesh(release: Release) -> None:
 
 @slow_scenario
 def a_namespace_with_dependent_entries_can_be_deleted(release: Release) -> None:
-    """Kubernetes deletes all resources at once, although their entries can be deleted only in order."""
+    """Deleting a namespace removes all its resources at once, but their config entries must go in dependency order."""
     with space(release, "finalizers", "api") as here:
         permissions = [{"action": "allow", "http": {"pathPrefix": "/"}}]
         manifests = [
@@ -375,9 +375,9 @@ def the_built_in_proxy_carries_ipv6(release: Release) -> None:
 
 @slow_scenario
 def a_pod_calls_its_own_service(release: Release) -> None:
-    """The cluster IP of a pod's own Service leads into the mesh."""
+    """A pod's call to the cluster IP of its own Service goes through the mesh."""
     with space(release, "self", "api", "web") as here:
-        # A pod named like the Service would find itself in /etc/hosts.
+        # Name the pod `api-0`: a pod named `api` would resolve the Service's name to itself through /etc/hosts.
         here.apply(service("api", 8080), allow("api", "api", "web"), pod("api-0", template("api", server())))
         here.apply(pod("web", template("web", server())))
         ready(here, "api-0", "web")
@@ -419,7 +419,7 @@ def a_service_that_reaches_other_pods_is_reported(release: Release) -> None:
 
 @slow_scenario
 def an_http_prestop_hook_is_reported(release: Release) -> None:
-    """The kubelet's request cannot reach a port that accepts only mTLS."""
+    """An HTTP preStop hook is reported, because the kubelet cannot reach a port that accepts only mTLS."""
     with space(release, "hook", "web") as here:
         app = server(lifecycle={"preStop": {"httpGet": {"port": 8080, "path": "/index.html"}}})
         here.apply(pod("web", template("web", app, terminationGracePeriodSeconds=30)))

@@ -16,7 +16,7 @@ class PageError(Exception):
 
 @dataclass
 class Step:
-    """A `sh` block, and the `text` block after it."""
+    """One step of a documentation page: a `sh` block, and the `text` block with its expected output."""
 
     line: int
     script: str
@@ -52,7 +52,7 @@ def lines(text: str) -> list[str]:
 
 
 def matches(expected: str, printed: str) -> bool:
-    """`...` stands for any text within a line, and alone on a line for any number of lines."""
+    """Whether output matches `expected`, in which `...` is any text within a line or, on its own line, any lines."""
     pattern = "".join(
         r"(?:.*\n)*" if line == "..." else ".*".join(map(re.escape, line.split("..."))) + r"\n" for line in lines(expected)
     )

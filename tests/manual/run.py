@@ -35,7 +35,7 @@ class Shell:
         )
 
     def run(self, step: Step, timeout: float) -> str:
-        """Returns what the step printed on stdout and stderr."""
+        """Runs a step's script and returns its stdout and stderr."""
         script, output, done = (self.files / f"{step.line}.{suffix}" for suffix in ("sh", "out", "done"))
         script.write_text(step.script)
         print(f"source {script} </dev/null >{output} 2>&1; : >{done}", file=self.process.stdin, flush=True)
@@ -93,7 +93,7 @@ def main() -> int:
     parser.add_argument("--timeout", type=float, default=120, help="seconds that a block may take")
     args = parser.parse_args()
     if os.getpid() != 1 or "MANUAL_ROOT" not in os.environ:
-        # Not in TMPDIR, which the unprivileged user may be unable to enter.
+        # Use /tmp instead of TMPDIR, which the unprivileged user may be unable to enter.
         with tempfile.TemporaryDirectory(prefix="manual", dir="/tmp") as directory:
             unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
             env = os.environ | {"MANUAL_ROOT": directory}

@@ -23,13 +23,13 @@ def encoded(data: bytes) -> str:
 
 
 def bearer(issuer: str, key: bytes = KEY, **claims: Json) -> dict[str, str]:
-    """The header with a signed token."""
+    """An Authorization header with a signed JWT."""
     message = ".".join(encoded(json.dumps(part).encode()) for part in ({"alg": "HS256"}, {"iss": issuer, **claims}))
     return {"Authorization": f"Bearer {message}.{encoded(hmac.digest(key, message.encode(), 'sha256'))}"}
 
 
 def provider(dc: Datacenter, name: str, **more: Json) -> None:
-    """A provider whose issuer is its name."""
+    """Writes a `jwt-provider` entry that uses `name` as both its name and its issuer."""
     keys = json.dumps({"keys": [{"kty": "oct", "alg": "HS256", "k": encoded(KEY)}]})
     local = {"JWKS": base64.b64encode(keys.encode()).decode()}
     dc.entry("jwt-provider", name, Issuer=name, JSONWebKeySet={"Local": local}, **more)
@@ -41,7 +41,7 @@ def token(name: str, *claims: Json) -> Json:
 
 
 def rule(action: str, path: str = "", **conditions: Json) -> Json:
-    """A permission, for a path prefix if there is one."""
+    """An intention permission, limited to the prefix `path` if that is given."""
     return {"Action": action, **({"HTTP": {"PathPrefix": path}} if path else {}), **conditions}
 
 
@@ -83,7 +83,7 @@ class Caller:
             return 0
 
     def gets(self, service: str, expected: dict[str, int], path: str = "/") -> None:
-        """Waits for a status from each source address."""
+        """Waits until a request from each source address in `expected` gets the status listed for it."""
         self.dc.until(
             f"{service} answers {expected}",
             lambda: {source: self.status(service, source, path) for source in expected},
@@ -99,7 +99,7 @@ def statuses(port: int, *cases: tuple[int, str, dict[str, Any]]) -> None:
 
 
 def conditions(dc: Datacenter, port: int, application_port: int) -> None:
-    """Addresses, hosts, ports and exclusions on an HTTP service."""
+    """Checks intention conditions on addresses, hosts and ports, and their exclusions, for an HTTP service."""
     excluded = [{"HTTP": {"PathExact": "/not/path"}}, {"HTTP": {"Methods": ["put"]}, "Hosts": ["a.example"]}]
     sources = web(
         rule("allow", "/ip", IPs=["127.0.1.0/24", "2001:db8::/32"], Not=[{"IPs": ["127.0.1.2"]}]),
@@ -153,7 +153,7 @@ def conditions(dc: Datacenter, port: int, application_port: int) -> None:
 
 
 def dry_run(dc: Datacenter, port: int) -> None:
-    """A dry run is counted, and changes no request."""
+    """Checks that dry-run intentions update counters but affect no request."""
     provider(dc, "trial", Reject=True, ClaimsToHeaders=[{"Claim": "sub", "Header": "x-user"}])
     dc.entry("service-intentions", "api", DryRun=True, Sources=[{"Name": "web", "Action": "allow"}])
     dc.ends(port, 403, "/self")
@@ -178,7 +178,7 @@ def dry_run(dc: Datacenter, port: int) -> None:
 
 
 def tokens(dc: Datacenter, port: int) -> None:
-    """List claims, 401 for invalid tokens, and claims as headers."""
+    """Checks JWT handling: list-valued claims, 401 for invalid tokens, and copying claims to headers."""
     copies = [{"Claim": "sub", "Header": "x-user"}, {"Claim": "org.id", "Header": "x-org"}]
     provider(dc, "one", Reject=True, ClaimsToHeaders=copies)
     provider(dc, "two", ClaimsToHeaders=[copies[0], {"Claim": "sub", "Header": "x-two"}])

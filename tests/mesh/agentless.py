@@ -38,7 +38,7 @@ PROXY_CONFIG = {"envoy_stats_tags": ["a=b"], "nested": {"number": 1.5, "flag": T
 
 
 def http(d: Deployment, path: str, body: Json = None) -> Json:
-    """Reads from the first server, or writes to it."""
+    """Sends a GET to the first server's HTTP API, or a PUT if there is a `body`."""
     write = f"-X PUT -d '{json.dumps(body)}'" if body else ""
     text = d.run(f"curl -sS --fail-with-body -H 'X-Consul-Token: {MANAGEMENT}' {write} 127.0.1.1:8500/v1/{path}")
     return json.loads(text or "null")
@@ -54,7 +54,7 @@ def join_server(d: Deployment, n: int) -> None:
 
 
 def set_up(d: Deployment, _: Client) -> None:
-    """Starts a leader and the follower that takes all calls. The proxy exists only in the catalog."""
+    """Starts a leader, and a follower that receives all gRPC calls. The proxy is registered only in the catalog."""
     start_server(d, 1, f"-bootstrap-expect 1 -hcl '{ACL}'")
     wait_for("there is a CA", lambda: http(d, "connect/ca/roots")["Roots"])
     create_auth_method(d, ADMIN)

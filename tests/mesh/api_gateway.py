@@ -269,7 +269,7 @@ def api_gateway_header_filters_and_flattened_routes(dc: Datacenter) -> None:
         answer = dc.reaches(port, service, path, host="www.example", headers=headers, has=f"x-to: {service}\n")
         assert "x-secret" not in answer.text
         assert answer.headers["x-from"] == service
-    # A route that moves to another gateway leaves this one.
+    # Changing a route's parent to another gateway detaches it from the gateway under test.
     elsewhere = [{"Kind": "api-gateway", "Name": "other"}]
     dc.entry("http-route", "b", Parents=elsewhere, Hostnames=["www.example"], Rules=[rule("/deep", "s2")])
     has(dc, "http-route", "b", "Bound", "False")

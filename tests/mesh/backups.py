@@ -79,13 +79,13 @@ def in_s3() -> list[str]:
 
 
 def metric(d: Deployment, port: int, name: str) -> list[float]:
-    """A metric's value for each destination."""
+    """The values of a backup metric, one per backup destination."""
     text = d.run(f"curl -sSf 127.0.0.1:{port}/metrics")
     return [float(value) for value in re.findall(rf"^praetor_backup_{name}\S* (\S+)$", text, re.MULTILINE)]
 
 
 def checks() -> list[tuple[str, str]]:
-    """The last word of each check's name, and its status."""
+    """The agent's health checks, as sorted (last word of the name, status) pairs."""
     found = json.loads(ask(8500, "/v1/agent/checks", headers={"X-Consul-Token": MANAGEMENT}).text).values()
     return sorted((check["Name"].split()[-1], check["Status"]) for check in found)
 
@@ -119,7 +119,7 @@ def federation(d: Deployment, storage: Storage) -> None:
 
 
 def election(d: Deployment) -> None:
-    """A new leader continues the schedule, and a standby knows the age of the backups."""
+    """Checks that a new snapshot agent leader continues the backup schedule, and that a standby knows the backups' age."""
     before = in_s3()
     d.start("a", f"{ALL} -metrics-addr 127.0.0.1:9101", CLOUDS)
     wait_for("a leads", lambda: checks() == [("Alive", "passing"), ("Snapshots", "passing")])

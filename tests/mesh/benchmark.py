@@ -40,7 +40,7 @@ Rows = dict[str, list[str]]
 
 
 class Service:
-    """Three instances and a caller. Their health checks always pass, so that only the proxies react."""
+    """A service with three instances, and a caller. Health checks always pass, so only the proxies react to failures."""
 
     def __init__(self, dc: Datacenter, protocol: str) -> None:
         self.dc, self.port = dc, free_port()

@@ -23,7 +23,7 @@ CLONE_NEWNET = 0x40000000
 
 @dataclass
 class Case:
-    """One case."""
+    """One mesh test case."""
 
     body: Body
     datacenters: int
@@ -37,7 +37,7 @@ class Case:
         programs = replace(programs, proxies=self.proxies or programs.proxies, always_envoy=self.envoy)
         if not self.isolated:
             return self._run(programs, client, -1)
-        # A network namespace belongs to a thread, and to the threads and processes that it starts.
+        # Use a dedicated thread: entering a network namespace affects only that thread and whatever it starts.
         with concurrent.futures.ThreadPoolExecutor(1) as thread:
             return thread.submit(self._run_isolated, programs, client).result()
 

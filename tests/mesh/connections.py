@@ -121,7 +121,7 @@ def stream_differences(rng: random.Random, address: Address, application: Applic
 def idle_close_differences(rng: random.Random, address: Address, application: Application, protocol: str) -> Iterator[str]:
     """Sends POSTs until one uses a pooled connection. That POST must fail, and no POST may reach the application twice."""
     model = replace(Exchange.generate(rng, "idle close", QUERIES), upload=rng.choice((0, 900)), download_framing="length", is_last=False)
-    # In HTTP/2, a reset would end only the stream.
+    # Test connection resets only with HTTP/1.1; in HTTP/2, a reset would end only the stream.
     model.is_reset &= protocol == "http"
     deadline = time.monotonic() + PATIENCE
     while time.monotonic() < deadline:

@@ -59,7 +59,7 @@ class Programs:
     praetor: Path
     envoy: Path
     proxies: str = "envoy"
-    """A key of `PROXIES`."""
+    """Which proxy implementations to run: a key of `PROXIES`."""
     always_envoy: tuple[str, ...] = ()
     """The proxies that need an Envoy-only feature."""
 
@@ -447,6 +447,6 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         self.until(f"{proxy} has {wanted}", lambda: self.dump(proxy), lambda dump: all(re.search(text, dump) for text in patterns))
 
     def is_drained(self, proxy: str) -> bool:
-        """Whether no connection still uses a replaced listener. The built-in proxy applies changes to open connections."""
+        """Whether Envoy has no warming or draining listener. Always true for the built-in proxy, which updates in place."""
         now = {} if self.built_in[proxy] else self.stats(proxy, "listener_manager.total_")
         return not any(count for name, count in now.items() if name.endswith(("_warming", "_draining")))

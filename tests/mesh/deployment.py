@@ -87,7 +87,7 @@ def answers(port: int, application: str) -> bool:
 
 @contextlib.contextmanager
 def isolated(*programs: str) -> Iterator[Deployment]:
-    """Restarts the script in new namespaces. Its arguments are the paths of `programs`, which go on the PATH."""
+    """Re-executes the script in new Linux namespaces. The script's arguments are the paths of `programs`, put on the PATH."""
     if len(sys.argv) != len(programs) + 1:
         sys.exit(f"usage: {sys.argv[0]} {' '.join(programs).upper()}")
     if not os.environ.get("PRAETOR_TEST_ISOLATED"):
@@ -95,7 +95,7 @@ def isolated(*programs: str) -> Iterator[Deployment]:
         os.execvpe("unshare", [*unshare, sys.executable, "-B", *sys.argv], os.environ | {"PRAETOR_TEST_ISOLATED": "1"})
     with tempfile.TemporaryDirectory(prefix="d") as directory:
         deployment = Deployment(Path(directory))
-        # Unmounting also removes whatever the programs mounted below it.
+        # Work on a tmpfs, so that unmounting it also removes whatever the programs mounted below it.
         deployment.run(f"mount -t tmpfs tmpfs {directory}")
         deployment.run("ip link set lo up")
         (deployment.dir / "bin").mkdir()

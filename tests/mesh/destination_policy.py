@@ -28,7 +28,7 @@ def answers(port: int, count: int = 12, **how: Any) -> Counter[str]:
 
 
 def only(dc: Datacenter, port: int, *who: str) -> None:
-    """Waits until these instances answer, and no other."""
+    """Waits until the requests to `port` are served by exactly the instances in `who`."""
     dc.until(f"only {who} answer", lambda: answers(port), lambda seen: seen.keys() == set(who))
 
 
@@ -39,7 +39,7 @@ def health(dc: Datacenter, status: str, *instances: str) -> None:
 
 
 def subsets(**members: str) -> Json:
-    """Subsets of `api`, each with the instances that a regular expression matches."""
+    """Resolver subsets of `api`, each selecting the instances whose ID matches its regular expression."""
     return {name: {"Filter": f'Service.ID matches "^({pattern})-sidecar"'} for name, pattern in members.items()}
 
 
@@ -207,7 +207,7 @@ def direct_destinations(dc: Datacenter) -> None:
             dc.reaches(port, who, **how)
             dc.counts("web", f"cluster.direct~{who}", "upstream_cx_total")
         dc.ends(numbered, 404 if mesh_only else 200, host="other.example", **to(OUTSIDE))
-    # Mesh services stay reachable on the ports of destinations.
+    # Mesh services stay reachable on port numbers that external destinations also use.
     for port in (named, plain, 443):
         dc.reaches(port, "db", **to(resolve("db.virtual.consul")))
 

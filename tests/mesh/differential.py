@@ -33,7 +33,7 @@ REQUESTS = 120
 """Requests per round."""
 UPSTREAM, PUBLIC, INGRESS, API = ENTRANCES = ("upstream", "public listener", "ingress gateway", "API gateway")
 
-# The intended differences.
+# The intended differences between Envoy and the built-in proxy.
 ENVOY_ONLY = "x-envoy-"
 """The prefix of the headers that only Envoy adds."""
 UNIQUE = {"x-request-id", "x-forwarded-client-cert"}
@@ -169,7 +169,7 @@ class Mesh:
 
 
 def difference(envoy: dict[str, Json], built_in: dict[str, Json]) -> dict[str, Json]:
-    """The values that differ, Envoy's first."""
+    """The values that differ between the proxies, as (Envoy, built-in) pairs."""
     pairs = {key: (envoy.get(key), built_in.get(key)) for key in envoy | built_in if envoy.get(key) != built_in.get(key)}
     return {key: difference(a, b) if isinstance(a, dict) and isinstance(b, dict) else (a, b) for key, (a, b) in pairs.items()}
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 CALLEES = {"app-1": "app", "app-2": "app", "rpc-1": "rpc", "rpc-2": "rpc"}
-"""The service of each instance."""
+"""Maps each instance ID to its service name."""
 
 
 class Load:
@@ -129,7 +129,7 @@ def disrupt(dc: Datacenter, load: Load) -> None:
             dc.entry("service-intentions", service, Sources=[{"Name": "web", "Permissions": allowed}])
         load.survives("routes and intentions change")
 
-    # An instance that has left the catalog needs no retries.
+    # Put each instance into maintenance before restarting it, so that callers need no retries.
     for instance in ("app-1", "rpc-1"):
         dc.put(f"/v1/agent/service/maintenance/{instance}-sidecar-proxy?enable=true")
         healthy(dc, CALLEES[instance], 1)

@@ -11,7 +11,7 @@ from gateways import listener
 from observing import cluster
 
 REFUSED = {0, 403, 502, 503}
-"""A closed connection, or an error of a proxy."""
+"""The statuses that count as a refusal: 0 for a closed connection, or a proxy's error response."""
 
 
 def status(dc: Datacenter) -> str:
@@ -49,7 +49,7 @@ def custom_listener(port: int) -> str:
 
 
 class Mesh:
-    """`web` calls `api` and `db`, and `api` calls `db`."""
+    """The test mesh, in which `web` calls `api` and `db`, and `api` calls `db`."""
 
     def __init__(self, dc: Datacenter) -> None:
         self.dc = dc

@@ -26,7 +26,7 @@ OFFICE, OUTSIDE = "127.0.0.66", "127.0.0.77"
 
 
 def statuses(dc: Datacenter, port: int, expected: dict[int, list[Json]]) -> None:
-    """Waits until each request, given by the arguments of `ask`, gets the status that it is listed under."""
+    """Waits until each request gets its status. `expected` maps a status to requests, given as arguments of `ask`."""
     wanted = [(status, how) for status, requests in expected.items() for how in requests]
     dc.until(
         "every request gets its status",
@@ -36,7 +36,7 @@ def statuses(dc: Datacenter, port: int, expected: dict[int, list[Json]]) -> None
 
 
 def forwarded(value: str) -> Json:
-    """A request through a load balancer."""
+    """Arguments for `ask` that set X-Forwarded-For, as a load balancer would."""
     return {"headers": {"X-Forwarded-For": value}}
 
 

@@ -14,13 +14,13 @@ from datacenter import Datacenter, Json, _Application, application, ask, free_po
 
 
 def rule(path: str, *services: str, match: Json = None, **filters: Json) -> Json:
-    """A rule for a path prefix."""
+    """An `http-route` rule that matches a path prefix."""
     matches = [{"Path": {"Match": "prefix", "Value": path}, **(match or {})}]
     return {"Matches": matches, "Filters": filters, "Services": [{"Name": name} for name in services]}
 
 
 def claim(name: str, value: str) -> Json:
-    """A required claim."""
+    """A requirement that the JWT claim `name` has `value`."""
     return {"Path": [name], "Value": value}
 
 
@@ -86,7 +86,7 @@ def tokens(dc: Datacenter, port: int) -> None:
 
 
 def filters(dc: Datacenter, port: int) -> None:
-    """The route policies of routers, the added matches, and trusted hops."""
+    """Checks `http-route` filters such as faults and mirrors, inverted and case-insensitive matches, and `TrustedHops`."""
     dc.entry("api-gateway", "api", Listeners=[{**listener("one", port), "TrustedHops": 1}])
     not_beta = {"Headers": [{"Name": "x-group", "Match": "exact", "Value": "beta", "Invert": True}]}
     rules = [
@@ -133,7 +133,7 @@ def with_certificate(dc: Datacenter, port: int, sni: str, name: str) -> int:
 
 
 def client_certificates(dc: Datacenter, pems: dict[str, str]) -> None:
-    """Every server name of a listener verifies clients, and the plaintext port redirects."""
+    """Checks that a listener verifies client certificates for every SNI name, and that the plaintext port redirects."""
     port, plain = free_port(), free_port()
     for optional in (False, True):
         secure = listener("one", port, certificates=("a", "b"))
@@ -149,7 +149,7 @@ def client_certificates(dc: Datacenter, pems: dict[str, str]) -> None:
 
 
 def tls_application(dc: Datacenter, name: str) -> int:
-    """Starts an application that terminates TLS with the certificate of its name, and returns its port."""
+    """Starts an HTTPS application with the certificate `NAME.pem`, and returns its port."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(dc.dir / f"{name}.pem", dc.dir / f"{name}.key")
     server = ThreadingHTTPServer(("127.0.0.1", 0), type("Named", (_Application,), {"name": name}))

@@ -1,4 +1,4 @@
-"""Gateways into the mesh, out of it, and between datacenters."""
+"""Tests ingress, terminating and mesh gateways."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def gateways_without_services(dc: Datacenter) -> None:
 
 
 def external(dc: Datacenter, name: str, ident: str, port: int, address: str = "127.0.0.1", **more: Json) -> None:
-    """A service that runs on a machine without an agent."""
+    """Registers an external service instance in the catalog, on a node without an agent."""
     service = {"Service": name, "ID": ident, "Address": address, "Port": port, **more}
     dc.put("/v1/catalog/register", {"Node": "outside", "Address": "127.0.0.1", "Service": service})
 

@@ -34,7 +34,7 @@ TCP, UDP = 1, 2
 
 
 def encode(message: Json) -> bytes:
-    """Encodes integers, strings and bytes."""
+    """Encodes a protobuf message from a dict of field numbers to integers, strings or bytes."""
     return b"".join(
         wire.number(field << 3) + wire.number(value) if isinstance(value, int) else wire.message((field, value))
         for field, value in message.items()
@@ -50,7 +50,7 @@ def decode(data: bytes) -> Json:
 
 
 class Client:
-    """Calls one agent. Keyword arguments become `x-consul-*` metadata."""
+    """A gRPC client for one agent. The keyword arguments of its calls become `x-consul-*` metadata."""
 
     def __init__(self, address: str, ca: bytes | None = None) -> None:
         options = [("grpc.enable_http_proxy", 0)]
@@ -95,7 +95,7 @@ def failure(stream: Iterator[Json]) -> str:
 
 
 def create_auth_method(d: Deployment, env: dict[str, str], flags: str = "") -> None:
-    """Creates the method `pods`, which gives every JWT subject but `stranger` the service identity of that name."""
+    """Creates the auth method `pods`, which maps each JWT subject except `stranger` to a service identity of that name."""
     d.run("openssl genrsa -out jwt.key 2048")
     config = {"JWTValidationPubKeys": [d.run("openssl rsa -in jwt.key -pubout")], "ClaimMappings": {"sub": "name"}}
     d.run(f"praetor acl auth-method create {flags} -name pods -type jwt -config '{json.dumps(config)}'", env)
@@ -104,7 +104,7 @@ def create_auth_method(d: Deployment, env: dict[str, str], flags: str = "") -> N
 
 
 def jwt(d: Deployment, subject: str) -> bytes:
-    """A credential for the method `pods`."""
+    """A signed JWT that the auth method `pods` accepts."""
 
     def part(data: bytes) -> bytes:
         return base64.urlsafe_b64encode(data).rstrip(b"=")

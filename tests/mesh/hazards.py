@@ -72,7 +72,7 @@ class Site:
         self.intentions(Permissions=PERMISSIONS)
         routes = [
             {"Match": {"HTTP": {"PathPrefix": "/files"}}, "Destination": {"PrefixRewrite": "/static/"}},
-            # This timeout also runs during the TLS handshake with the next sidecar.
+            # The idle timeout also covers the TLS handshake with the upstream sidecar.
             {"Match": {"HTTP": {"QueryParam": [{"Name": "impatient", "Present": True}]}}, "Destination": {"IdleTimeout": "3s"}},
             {"Match": {"HTTP": {"PathPrefix": "/tagged"}}, "Destination": {"RequestHeaders": {"Set": {"x-tag": "route"}}}},
         ]
@@ -113,7 +113,7 @@ class Site:
         self.trust("a")
 
     def trust(self, root: str) -> None:
-        """Sets the root by which the terminating gateway verifies `legacy`."""
+        """Sets the CA with which the terminating gateway verifies the service `legacy`."""
         legacy = {"Name": "legacy", "CAFile": str(self.dc.dir / f"{root}.pem"), "SNI": "a.test"}
         self.dc.entry("terminating-gateway", "out", Services=[legacy, {"Name": "limited"}])
 
@@ -128,7 +128,7 @@ class Site:
         return self.app.received(target[target.rindex("mark=") :])
 
     def arrived(self, target: str) -> Request:
-        """Waits for the head of a request."""
+        """Waits until the application has received the headers of the request for `target`."""
         return self.dc.until(f"{target} arrives", lambda: self.received(target), lambda seen: any(one.headers for one in seen))[0]
 
     def ended(self, request: Request) -> None:
@@ -248,7 +248,7 @@ def truncated_bodies(site: Site, at: Entrance) -> None:
             request = site.arrived(target)
             connection.sendall(rest)
         is_incomplete(request)
-    # The codes are NO_ERROR and CANCEL.
+    # 0 and 8 are the HTTP/2 error codes NO_ERROR and CANCEL.
     for code in (0, 8):
         target = site.unique()
         with Http2(at) as client:
@@ -335,7 +335,7 @@ def paths(site: Site, at: Entrance) -> None:
     for sent, expected in (("/a/./b/../c", "/a/c"), ("/a//b", "/a/b"), ("/%41%20", "/A%20"), ("/%252e%252e/a", "/%252e%252e/a")):
         assert site.forwards(at, path=sent).target.startswith(f"{expected}?"), sent
     assert site.forwards(at, path="/a?up=/../%2f").target.startswith("/a?up=/../%2f&")
-    # Decoding once must not produce a dot segment that the next hop resolves.
+    # Percent-decoding a doubly encoded path must not produce a `..` segment that the next hop would resolve.
     assert ".." not in site.forwards(at, path="/a/%%32%65%%32%65/b").target
     if at is site.outbound:
         assert site.forwards(at, path="/filesa").target.startswith("/static/a?")
@@ -509,7 +509,7 @@ def removed_roots(site: Site) -> None:
 
 
 def loops(site: Site) -> None:
-    """A connection that was not redirected has the listener itself as its original destination."""
+    """Checks that dialing the transparent listener directly, which makes it the original destination, causes no loop."""
 
     def opened() -> int:
         return sum(site.dc.stats("web", "cluster.*upstream_cx_total").values())
@@ -520,7 +520,7 @@ def loops(site: Site) -> None:
 
 
 def later_denials(site: Site) -> None:
-    """Tunnels end when an intention denies them, and only then."""
+    """Checks that open TCP and WebSocket connections are closed when an intention denies them, and only then."""
     with Entrance("", site.db).connect() as tcp, open_websocket(site.outbound) as websocket, open_websocket(site.gateway) as other:
         tcp.sendall(head("/"))
         assert statuses(read_until(tcp, b"i am db\n")) == [200]

@@ -72,12 +72,12 @@ def policy(rng: random.Random) -> Json:
 
 
 def glob(pattern: str, text: str) -> bool:
-    """Istio's exact, prefix and suffix matches."""
+    """Whether `text` matches an Istio pattern: exact, `prefix*` or `*suffix`."""
     return text.endswith(pattern[1:]) if pattern[0] == "*" else text.startswith(pattern[:-1]) if pattern[-1] == "*" else text == pattern
 
 
 def holds(key: str, values: list[str], request: Request) -> bool:
-    """Whether a field of a policy's source or operation holds."""
+    """Whether the request satisfies one field of an AuthorizationPolicy's source or operation."""
     name = key.removeprefix("not").lower()
     if name == "ipblocks":
         found = any(ipaddress.ip_address(request.source) in ipaddress.ip_network(block) for block in values)
@@ -98,7 +98,7 @@ def is_authorized(policies: list[Json], request: Request) -> bool:
 
 
 def matches(match: Json, request: Request) -> bool:
-    """Whether a match of a route holds."""
+    """Whether the request satisfies one `match` of a VirtualService route."""
     ((how, value),) = match["uri"].items()
     pattern = {"prefix": re.escape(value) + ".*", "exact": re.escape(value), "regex": value}[how]
     method = match.get("method", {}).get("exact", request.method)
@@ -121,7 +121,7 @@ def destination(services: list[Json], request: Request) -> str:
 
 
 def reached(port: int, request: Request) -> str:
-    """The service that answered, if any."""
+    """Sends the request through the gateway and returns the service that responded, if any."""
     headers = {"x-beta": "1"} if request.beta else {}
     answer = ask(port, request.path, host=request.host, method=request.method, source=request.source, headers=headers)
     return answer.headers.get("x-application", "" if answer.status in (403, 404, 410) else f"status {answer.status}")
@@ -142,7 +142,7 @@ def manifests(port: int, services: list[Json], policies: list[Json]) -> str:
 
 
 def compare(dc: Datacenter, seed: int) -> int:
-    """Imports one set of objects, and returns how many requests were forwarded."""
+    """Imports random Istio objects and compares the gateway with the model. Returns the number of forwarded requests."""
     rng, port = random.Random(seed), free_port()
     services = [
         {"hosts": rng.sample(HOSTS, rng.randint(1, 2)), "gateways": ["edge"], "http": [route(rng) for _ in range(rng.randint(1, 4))]}

@@ -164,7 +164,7 @@ def resolve(name: str) -> str | None:
 
 
 def redirect(public_port: int) -> None:
-    """Redirects `CLIENT`: to the public listener if it calls `POD`, otherwise to the outbound listener."""
+    """Redirects traffic from `CLIENT`: to the public listener if addressed to `POD`, otherwise to the outbound listener."""
     env = {"PATH": SYSTEM_PATH}
     for network in ("192.0.2.0/24", "240.0.0.0/4"):
         subprocess.run(["ip", "route", "add", "local", network, "dev", "lo"], check=True, env=env)
@@ -185,7 +185,7 @@ def to(address: str | None) -> dict[str, Any]:
 
 
 def transparent_callers(dc: Datacenter, admin: int) -> None:
-    """Virtual addresses and the cluster IP lead to named ports."""
+    """Checks that transparent proxy callers reach named ports through virtual IPs and the cluster IP."""
     dc.put("/v1/internal/service-virtual-ip", {"Service": "api", "ManualVIPs": [CLUSTER_IP]})
     dc.until("api has its ports", lambda: resolve("admin.api.virtual.consul"), bool)
     dc.reaches(80, "api:admin", **to(resolve("ADMIN.api.virtual.consul")))

@@ -139,7 +139,7 @@ def check_queries(dc: Datacenter, port: int) -> None:
 
 
 def main() -> None:
-    """Runs the checks, or takes the picture."""
+    """Runs the monitoring checks, or takes a screenshot."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("praetor", type=Path)
     parser.add_argument("envoy", type=Path)

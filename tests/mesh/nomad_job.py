@@ -24,7 +24,7 @@ ENTRY_POINT = Path(__file__).resolve().parents[2] / "packaging/image/docker-entr
 
 def start(d: Deployment) -> None:
     """Starts Praetor with default deny, and Nomad with a token that cannot create other tokens."""
-    # Nomad and the CNI plugins write to these directories; the machine's own stay untouched.
+    # Mount a tmpfs over the directories that Nomad and the CNI plugins write to, so that the host's stay untouched.
     for directory in ["/run", "/var/lib", "/sys/fs/cgroup"]:
         d.run(f"mount -t tmpfs tmpfs {directory}")
     # Plain files stand in for cgroups v1, without which Nomad does not start.
@@ -34,7 +34,7 @@ def start(d: Deployment) -> None:
         (cpuset / name).write_text("0")
     for command in ["link add lan type bridge", f"address add {ADDRESS}/24 dev lan", "link set lan up"]:
         d.run(f"ip {command}")
-    # Nomad runs `consul connect envoy -bootstrap`.
+    # Provide the binary under the name `consul`, because Nomad runs `consul connect envoy -bootstrap`.
     (d.dir / "bin/consul").symlink_to("praetor")
     tokens = f'tokens {{ initial_management = "{ADMIN["CONSUL_HTTP_TOKEN"]}" }}'
     d.start("praetor", f"""praetor agent -dev -hcl 'acl {{ enabled = true default_policy = "deny" {tokens} }}'""")

@@ -18,7 +18,7 @@ ROLE_KEYS = ("role-id", "role-secret")
 
 
 class Storage(ThreadingHTTPServer):
-    """The bucket `corrupt` alters what is read, `full` refuses the second part of an upload, and `busy` refuses downloads."""
+    """A mock object store. Bucket `corrupt` alters reads, `full` refuses an upload's second part, `busy` refuses downloads."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", int(ADDRESS.split(":")[1])), Handler)
@@ -33,7 +33,7 @@ class Storage(ThreadingHTTPServer):
 
 
 class Handler(BaseHTTPRequestHandler):
-    """One request."""
+    """Handles one request to the mock object store."""
 
     server: Storage
 

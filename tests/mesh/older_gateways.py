@@ -29,14 +29,14 @@ STAFF = {"x-staff": "1"}
 ONLY_STAFF = [{"Action": "allow", "HTTP": {"Header": [{"Name": "x-staff", "Present": True}]}}]
 ADMIN_FOR_STAFF = [*ONLY_STAFF, {"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}, {"Action": "allow"}]
 REQUESTS = 20
-"""How often `/admin` is requested once a change has been applied."""
+"""The number of requests for `/admin` to send after a change has been applied."""
 REFUSED = {0, 403, 404}
 """The statuses that an old gateway may return for `/admin`, besides the correct one."""
 
 
 @dataclass
 class Change:
-    """A restriction of `/admin`: a route, settings of the listener `one`, or both."""
+    """A configuration change that restricts `/admin`: a route rule, settings for the listener `one`, or both."""
 
     name: str
     rule: Json = None
@@ -62,13 +62,13 @@ CHANGES = [
         admits=STAFF,
     ),
     Change("listener Access", listener={"Access": ADMIN_FOR_STAFF}, admits=STAFF),
-    # Without its priority, the rule would lose against the longer path of the open route.
+    # Without `Priority`, this rule would lose to the unrestricted route's longer path prefix.
     Change("RoutePriorities", {**rule("/admin", DirectResponse={"Status": 403}), "Priority": 1}, {"RoutePriorities": True}),
 ]
 
 
 class Site:
-    """A gateway and its backend in `old`, whose entries are written to the new server at `primary`."""
+    """A gateway and its backend on the old release (`old`), configured through a server of the new release (`primary`)."""
 
     def __init__(self, primary: Datacenter, old: Datacenter, agent: str) -> None:
         self.primary, self.old, self.agent = primary, old, agent
@@ -147,7 +147,7 @@ class Site:
 
 @contextlib.contextmanager
 def old_client(new: Programs, old: Programs) -> Iterator[Site]:
-    """A gateway on an old client agent."""
+    """Sets up a gateway on a client agent that runs the old release."""
     with Datacenter(new) as primary, contextlib.ExitStack() as stack:
         # Only this datacenter's client agent is started.
         node = Datacenter(old)
@@ -158,7 +158,7 @@ def old_client(new: Programs, old: Programs) -> Iterator[Site]:
 
 @contextlib.contextmanager
 def old_secondary(new: Programs, old: Programs) -> Iterator[Site]:
-    """A gateway in an old secondary datacenter."""
+    """Sets up a gateway in a secondary datacenter that runs the old release."""
     federated = 'primary_datacenter = "dc1"\n'
     with (
         Datacenter(new, more=federated) as primary,
@@ -195,7 +195,7 @@ def check(site: Site, old_format: int) -> None:
 
 
 def main() -> int:
-    """Tests both placements of the gateway."""
+    """Tests a gateway on an old-release client agent, and one in an old-release secondary datacenter."""
     parser = argparse.ArgumentParser()
     for name in ("new", "envoy", "old"):
         parser.add_argument(name, type=Path)

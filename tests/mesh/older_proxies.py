@@ -17,7 +17,7 @@ Ports = dict[tuple[str, str], int]
 
 
 def start(dc: Datacenter, new: Path, old: Path) -> Ports:
-    """Runs a service with each kind of sidecar, and all services as its upstreams."""
+    """Starts one service per kind of sidecar, each with all of these services as upstreams."""
     commands = {
         "old": [str(old), "connect", "proxy"],
         "http": [str(new), "connect", "proxy"],
@@ -35,7 +35,7 @@ def start(dc: Datacenter, new: Path, old: Path) -> Ports:
 
 
 def intend(dc: Datacenter, ports: Ports, **rule: object) -> None:
-    """Gives all pairs the same intention."""
+    """Applies the same intention `rule` to every pair of caller and destination."""
     names = sorted({name for name, _ in ports})
     for name in names:
         dc.entry("service-intentions", name, Sources=[{"Name": source, **rule} for source in names])

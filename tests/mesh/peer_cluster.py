@@ -87,7 +87,7 @@ class Network:
 
 
 class Cluster(Network):
-    """One server, and the proxies and applications around it. Everything but the mesh gateways listens on loopback."""
+    """A one-server cluster with its proxies and applications. Everything but the mesh gateways listens on loopback."""
 
     def __init__(self, d: Deployment, name: str, program: str, wan: str, proxies: str) -> None:
         super().__init__(d, name, wan)
@@ -108,7 +108,7 @@ class Cluster(Network):
         with self.inside():
             d.run(f"nft '{FIREWALL}'")
 
-        # With the CA's key, a test can issue the certificates that a compromised peer could.
+        # Supply our own CA key, so that tests can forge certificates as a compromised peer could.
         key = d.run(NEW_KEY)
         (d.dir / f"{name}-ca.key").write_text(key)
         connect = {"enabled": True, "ca_config": {"private_key": key, "cluster_id": cluster_id, "csr_max_per_second": 0}}
@@ -242,7 +242,7 @@ class Cluster(Network):
         return env | {"CONSUL_HTTP_TOKEN": token} | ({} if partition == "default" else {"CONSUL_PARTITION": partition})
 
     def envoy(self, name: str, flags: str, token: str, partition: str) -> None:
-        """Runs `connect envoy`, with the built-in proxy if the cluster's choice of proxies says so."""
+        """Runs `connect envoy`, with Envoy or the built-in proxy as `self.proxies` selects."""
         built_in = self.is_praetor and name not in self.always_envoy and is_built_in(self.proxies, len(self.admins))
         kind = "-built-in" if built_in else "-ignore-envoy-compatibility"
         self.admins[name] = admin = next(self.ports)
@@ -256,7 +256,7 @@ class Cluster(Network):
         until(f"{self.name}/{name} is ready", lambda: self.ask(self.admins[name], "/ready"), lambda answer: answer.status == 200)
 
     def count(self, proxy: str, pattern: str) -> int:
-        """The sum of a proxy's statistics whose names match."""
+        """The sum of a proxy's statistics whose names match `pattern`."""
         text = self.ask(self.admins[proxy], f"/stats?usedonly&filter={pattern}").text
         return sum(int(value) for line in text.splitlines() if (value := line.rpartition(": ")[2]).isdigit())
 

@@ -45,7 +45,7 @@ def export(name: str, *peers: Cluster, **more: Json) -> Json:
 
 
 class Peers:
-    """The three clusters, and the cases in the order in which they run."""
+    """The three peered clusters, and the test cases in execution order."""
 
     def __init__(self, d: Deployment, proxies: str) -> None:
         self.d = d
@@ -87,7 +87,7 @@ class Peers:
         east.service("admin")
         east.service("vault")
         if not (east.is_praetor and west.is_praetor):
-            # Consul's gateways, on either side, route an exported service only if it has an instance of its own.
+            # Register a dummy `alias` instance: Consul's gateways, on either side, route only exports that have an instance.
             east.api("PUT", "agent/service/register", {"Name": "alias", "Port": 1, "Connect": {"Native": True}})
         east.entry("service-resolver", "alias", Redirect={"Service": "vault"})
         route = {"Match": {"HTTP": {"PathPrefix": "/admin/"}}, "Destination": {"Service": "admin", "PrefixRewrite": "/"}}
@@ -291,14 +291,14 @@ class Peers:
         assert self.call(west, edge, "api", stranger) == "403"
 
     def call(self, here: Cluster, there: Cluster, service: str, client: SSLContext, headers: dict[str, str] | None = None) -> str:
-        """Calls an exported service at the other cluster's gateway."""
+        """Calls a service that `there` exports, by connecting from `here` directly to the mesh gateway of `there`."""
         return here.call((there.wan, 8443), there.server_name(service, here), client, headers)
 
     def unexported_service_and_wrong_peer_are_refused(self) -> None:
         east, edge = self.east, self.edge
         client = edge.issue(edge.spiffe_id("web"))
         until("an export is reachable", lambda: self.call(edge, east, "db", client), lambda seen: seen == "east/db")
-        # Intentions allow all of these calls. `vault` is not exported, and `alias` and `shop` only to `west`.
+        # Only exports, not intentions, restrict these calls: `vault` is not exported, `alias` and `shop` only to `west`.
         names = [east.server_name(name, peer) for name in ("vault", "alias", "shop") for peer in (edge, self.west)]
         names += [f"{name}.default.east.internal.{east.trust_domain}" for name in ("vault", "shop")]
         for name in names:
@@ -412,7 +412,7 @@ class Peers:
         until(f"{here.name} reaches nothing", lambda: [here.ask(port).status for port in (DB, API)], lambda seen: 200 not in seen)
 
     def cases(self) -> list[tuple[Callable[[], None], bool]]:
-        """Each case, and whether these programs support it."""
+        """The test cases, each with whether the binaries under test support it."""
         return [
             (self.control_plane_uses_both_gateways, True),
             (self.tcp_in_both_directions, True),

@@ -43,7 +43,7 @@ WEB_TO_API, API_TO_WEB = 9191, 9192
 
 
 def at(agent: str, token: str = "management") -> dict[str, str]:
-    """The environment of a command that talks to an agent. Clients have their certificates from the mesh CA."""
+    """The CLI environment for talking to `agent`. Client agents get their TLS certificates from the mesh CA."""
     ca = "root.pem" if agent.endswith("client") else "consul-agent-ca.pem"
     return {
         "CONSUL_HTTP_ADDR": f"https://{ADDRESS[agent]}:8501",
@@ -61,7 +61,7 @@ def get(d: Deployment, agent: str, path: str, token: str = "management") -> Json
 
 
 def create_secrets(d: Deployment) -> None:
-    """Makes both CAs, the server certificates, and a file of secrets for each agent."""
+    """Creates the mesh CA, the agent TLS CA, the server certificates, and a file of secrets for each agent."""
     d.run("openssl ecparam -name prime256v1 -genkey -noout -out root.key")
     usage = "keyUsage=critical,keyCertSign,cRLSign"
     d.run(f"openssl req -x509 -new -key root.key -out root.pem -days 3650 -subj /CN=Example -addext {usage}")
@@ -90,7 +90,7 @@ def start_agent(d: Deployment, agent: str) -> None:
 
 
 def start_envoy(d: Deployment, agent: str, token: str, arguments: str) -> None:
-    """Starts a proxy beside a client."""
+    """Starts a proxy that a client agent configures."""
     admin = f"{ADDRESS[agent]}:{19000 + list(TOKEN).index(token)}"
     command = f"praetor connect envoy -admin-bind {admin} {arguments} -- --concurrency 1 -l warning --drain-time-s 1"
     d.start(f"{agent[:3]}-{token}", command, at(agent, token))
@@ -234,14 +234,14 @@ def check_default_gateway(d: Deployment) -> None:
 
 
 def check_gateways_are_the_only_path(d: Deployment) -> None:
-    """Without the primary's gateway nothing gets through."""
+    """Checks that neither mesh traffic nor RPCs cross datacenters once the primary's mesh gateway is down."""
     d.kill("dc1-gateway")
     assert not answers(WEB_TO_API, "api")
     d.run("praetor catalog nodes -datacenter dc1", at("dc2-server"), fails=True)
 
 
 def check_logs(d: Deployment) -> None:
-    """No token reached a log."""
+    """Checks that no ACL token secret appears in any log."""
     for log in d.dir.glob("*.log"):
         text = log.read_text(errors="replace")
         assert not [name for name, secret in TOKEN.items() if secret in text], log.name

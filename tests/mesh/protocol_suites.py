@@ -14,7 +14,7 @@ from pathlib import Path
 from datacenter import Datacenter, Programs, ask, free_port, upstream
 from gateways import listener
 
-# The other cases need credentials or a load balancer, and some of them call cloud services.
+# The gRPC interop cases to run. The others need credentials or a load balancer, and some call cloud services.
 INTEROP_CASES = [
     *("empty_unary", "large_unary", "client_streaming", "server_streaming", "ping_pong", "empty_stream"),
     *("timeout_on_sleeping_server", "cancel_after_begin", "cancel_after_first_response", "status_code_and_message"),
@@ -24,7 +24,7 @@ SOAK = ["-soak_iterations=100", "-soak_per_iteration_max_acceptable_latency_ms=1
 
 
 def h2spec(tools: Path, port: int) -> tuple[int, list[str]]:
-    """The number of cases that passed, and the names of those that failed."""
+    """Runs h2spec against `port`. Returns the number of passed cases and the names of the failed ones."""
     command = [str(tools / "h2spec"), "--host", "127.0.0.1", "--port", str(port), "--timeout", "2"]
     done = subprocess.run(command, env={}, capture_output=True, text=True, errors="replace", check=False, timeout=900)
     summary = re.search(r"^145 tests, (\d+) passed", done.stdout, re.MULTILINE)

@@ -166,7 +166,7 @@ class OlderAgent(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         url = f"http://127.0.0.1:8500{self.path.replace('plan=', 'unknown=')}"
         request = urllib.request.Request(url, headers={"X-Consul-Token": TOKEN})
-        # After an error status, or at the end of the test, the connection is just closed.
+        # If the real agent returns an error status or has stopped, close the connection without a response.
         with contextlib.suppress(OSError), urllib.request.urlopen(request) as response:
             body = response.read()
             self.send_response(200)

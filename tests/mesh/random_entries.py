@@ -56,7 +56,7 @@ def has_answered(dc: Datacenter, proxy: str, marker: int) -> bool:
 
 
 def bootstrap_is_valid(dc: Datacenter) -> None:
-    """Fails unless a new Envoy would start."""
+    """Fails unless Envoy accepts a newly generated bootstrap configuration."""
     command = [str(dc.programs.praetor), "connect", "envoy", "-sidecar-for", "web", "-envoy-binary", str(dc.programs.envoy)]
     env = {"CONSUL_HTTP_ADDR": f"127.0.0.1:{dc.http}", "TMPDIR": str(dc.dir)}
     done = subprocess.run([*command, "--", "--mode", "validate", "-l", "error"], env=env, capture_output=True, check=False)

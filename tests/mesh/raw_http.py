@@ -23,14 +23,14 @@ END_STREAM, ACK, END_HEADERS = 1, 1, 4
 HEADER_TABLE_SIZE, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE = 1, 3, 4
 FRAME_BYTES = 16384
 RESET_CODES = (0, 2, 8)
-"""NO_ERROR, INTERNAL_ERROR and CANCEL."""
+"""The HTTP/2 error codes NO_ERROR, INTERNAL_ERROR and CANCEL."""
 CLOSED = (ConnectionError, ssl.SSLError)
 """The exceptions that mean the peer closed the connection. Timeouts are excluded."""
 
 
 @dataclass
 class Entrance:
-    """A listener on this host."""
+    """A local proxy listener that test clients connect to."""
 
     name: str
     port: int
@@ -54,7 +54,7 @@ class Entrance:
 
 
 def unverified() -> ssl.SSLContext:
-    """A client context that accepts any server."""
+    """A TLS client context that does not verify the server's certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
@@ -119,7 +119,7 @@ def pseudo(path: str, method: str = "GET", authority: str = "x") -> Fields:
 
 
 def decode_status(block: bytes) -> int:
-    """Decodes the first field of a response, which is its status. The dynamic table must have the size 0."""
+    """Decodes `:status`, the first field of a response's HPACK block. The dynamic table size must be 0."""
     block = block.lstrip(b"\x20")
     if block[0] & 0x80:
         return (200, 204, 206, 304, 400, 404, 500)[block[0] - 0x88]

@@ -35,7 +35,7 @@ CANNED = {
     "/early-hints": b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + OK + b"Connection: close\r\n" + EMPTY,
     "/unasked-upgrade": b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
 }
-"""Responses by path. The connection is closed after each."""
+"""Canned raw responses, by request path. The connection is closed after each."""
 
 
 @dataclass
@@ -52,7 +52,7 @@ class Request:
     ended: bool = False
     """Whether the application has finished handling the request."""
     sent: int = 0
-    """Bytes of `/endless` that were written."""
+    """The number of bytes written so far in response to `/endless`."""
 
     def values(self, name: str) -> list[str]:
         return [value for key, value in self.headers if key == name]
@@ -127,7 +127,7 @@ class Recorder:
                         request.ended = True
 
     def answer(self, request: Request, stream: IO[bytes], connection: socket.socket) -> bool:
-        """Returns whether the connection stays open."""
+        """Responds to a request, and returns whether to keep the connection open."""
         path = request.target.partition("?")[0]
         body = f"i am {self.name}\n".encode()
         response = OK + b"Content-Length: %d\r\n\r\n" % len(body) + (b"" if request.method == "HEAD" else body)

@@ -56,7 +56,7 @@ def answers(host: Host) -> list[str]:
 
 
 def call(host: Host, service: str) -> str:
-    """The instance that answered, or a description of the failure that can be found in the logs."""
+    """Calls `service` from `host`. Returns the responding instance, or the error with its host and time for searching logs."""
     answer = host.ask(PORT[service])
     return served_by(answer) if answer.status == 200 else f"{answer.status} {answer.text!r} on {host.name} at {time.strftime('%T')}"
 
@@ -221,7 +221,7 @@ def side_by_side(site: Site) -> Traffic:
         for name in ALLOWED.values():
             admin.step("prepare-share", SERVICE=name)
         on_all([site.servers[0], servers[0]], lambda host: site.run_gateway(host, host.role))
-        # The probes keep no connection open, so they need not wait for the old listener to drain.
+        # Skip the guide's wait for Envoy to drain the listeners that `prepare-share` replaced: probes reuse no connections.
         old["web"].envoy_shows("/config_dump?resource=dynamic_route_configs", "api.default.dc1")
         for name in ALLOWED.values():
             admin.step("share", SERVICE=name)

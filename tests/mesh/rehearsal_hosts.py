@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/how-to/from-consul.md"
 STEPS = {name: textwrap.dedent(text) for name, text in re.findall(r"```sh (\S+)\n(.*?) *```", GUIDE.read_text(), re.DOTALL)}
-"""The guide's code blocks, by the word after `sh`."""
+"""The migration guide's code blocks, keyed by the label that follows `sh` on the opening fence."""
 
 # Stand-ins for systemd and the packages' users. An agent holds a lock on its PID file until it exits.
 FUNCTIONS = r"""
@@ -66,11 +66,11 @@ class Host(Network):
             return self.d.run(self.command(script), self.env | env)
 
     def step(self, name: str, **env: str) -> str:
-        """Runs a code block of the guide."""
+        """Runs the migration guide's code block with this name."""
         return self.run(STEPS[name], **env)
 
     def step_when_possible(self, name: str, **env: str) -> None:
-        """Repeats a code block that the guide says to wait for."""
+        """Retries a code block of the migration guide until it succeeds, for steps where the guide says to wait."""
 
         def failure() -> str:
             try:
@@ -96,7 +96,7 @@ class Host(Network):
         return self.ask(8500, f"/v1/{path}", method=method, body=data, headers=headers, timeout=timeout)
 
     def api(self, method: str, path: str, body: Json = None) -> Json:
-        """A request that must succeed."""
+        """Sends a request to the local agent, asserts status 200 and returns the decoded body."""
         answer = self.request(method, path, body)
         assert answer.status == 200, f"{self.name}: {method} {path}: {answer.status} {answer.text}"
         return json.loads(answer.text or "null")

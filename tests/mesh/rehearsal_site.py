@@ -193,7 +193,7 @@ class Site:
         host.envoy(program, f"-gateway mesh -proxy-id gateway -address {host.wan}:8443", self.secrets["gateway"])
 
     def start_praetor_servers(self) -> list[Host]:
-        """The guide's preparation, on three new hosts."""
+        """Runs the migration guide's preparation steps on three new Praetor server hosts."""
         servers = [self.host("praetor") for _ in range(3)]
         self.env["NEW"] = f"https://{servers[0].wan}:8501"
         self.env["SERVERS"] = json.dumps([server.wan for server in servers])

@@ -48,7 +48,7 @@ class Probe:
 
 
 def settle(probes: list[Probe], expected: str = "") -> None:
-    """Waits until each probe has had three new successes in a row that contain a text."""
+    """Waits until each probe has had three new consecutive successes whose outcome contains the given text."""
     starts = {probe: len(probe.results) for probe in probes}
 
     def unsettled() -> list[list[str]]:
@@ -69,7 +69,7 @@ def resolve(host: Host, name: str, timeout: float) -> str:
             reply = udp.recv(4096)
         except OSError as error:
             return type(error).__name__
-    # An A record's type and class, any TTL, and the length of an address.
+    # Find an A record by its type and class bytes. The address follows the 4-byte TTL and the 2-byte length.
     records = reply[12 + len(question) :]
     at = records.find(b"\0\1\0\1")
     return socket.inet_ntoa(records[at + 10 : at + 14]) if reply[7] and at >= 0 else f"no answer, code {reply[3] & 15}"
@@ -91,12 +91,12 @@ class Writer:
         return str(answer.status)
 
     def missing_at(self, host: Host) -> set[str]:
-        """The acknowledged keys that the cluster of a host does not have."""
+        """The acknowledged keys that are missing when read through the agent on `host`."""
         return self.acknowledged - set(host.api("GET", f"kv/{self.prefix}/?keys"))
 
 
 def table(columns: dict[str, dict[str, list[Probe]]]) -> str:
-    """The guide's table: for each kind of request and each path, the longest pause and the failures."""
+    """Formats the migration guide's table: the longest pause and the failures per kind of request and migration path."""
 
     def cell(probes: list[Probe]) -> str:
         failed, sent = sum(p.failures().total() for p in probes), sum(len(p.results) for p in probes)

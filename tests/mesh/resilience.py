@@ -29,7 +29,7 @@ OUTCOMES = ("200", "404", "409", "429", "500", "502", "503", "504", "reset", "cl
 GATEWAY_ERRORS = ("502", "503", "504", *LOCAL_FAILURES)
 SERVER_ERRORS = ("500", *GATEWAY_ERRORS)
 CONDITIONS = {"5xx": SERVER_ERRORS, "gateway-error": GATEWAY_ERRORS, "reset": tuple(LOCAL_FAILURES), "retriable-4xx": ("409",), "connect-failure": ()}
-"""The outcomes that each condition retries."""
+"""Maps each retry condition to the upstream outcomes that trigger a retry under it."""
 NO_EJECTION = {"OutlierDetection": {"Disabled": True}}
 HASH_FIELDS = ("header", "cookie", "query_parameter")
 KEYS = 48
@@ -122,7 +122,7 @@ class Ejection:
             answer = next((one for _ in turns if (one := caller.post()).text not in others), None)
             assert answer, f"ejected after only {number} requests"
             expect(f"status of request {number}", answer.status, status(outcome))
-        # Envoy ejects asynchronously. The instance now answers 200, so these requests cannot cause a late ejection.
+        # Poll, because Envoy ejects asynchronously. The instance now returns 200, so polling cannot cause the ejection.
         dc.until(f"{self.failing} is ejected", lambda: {caller.post().text for _ in turns}, others.__eq__)
 
 
@@ -139,7 +139,7 @@ class Hashing:
         return cls(rng.choice(("ring_hash", "maglev")), field, rng.random() < 0.5, rng.choice(INSTANCES))
 
     def owner(self, caller: Caller, key: str) -> str:
-        """The instance that answers. All fields but the hashed one change with each request."""
+        """Sends `key` in the hashed field, varies the other fields, and returns the instance that responds."""
         noise = str(len(caller.tries))
         header, cookie, parameter = (key if field == self.field else noise for field in HASH_FIELDS)
         return caller.post(f"other={noise}&user={parameter}", {"user": header, "other": noise, "cookie": f"other={noise}; user={cookie}"}).text
@@ -191,7 +191,7 @@ class Limits:
 
     def check(self, mesh: Mesh, rng: random.Random) -> None:
         limits = {"MaxConnections": self.connections, "MaxPendingRequests": self.pending, "MaxConcurrentRequests": self.requests}
-        # Envoy exceeds the connection limit to give each instance one connection.
+        # Use a single instance, because Envoy exceeds the connection limit to give each instance one connection.
         mesh.deploy({"Limits": limits} | NO_EJECTION, INSTANCES[:1])
         mesh.each(str(self), partial(self.play, mesh, []))
         failures = rng.choices(("reset", "close", "503"), k=3)
@@ -223,7 +223,7 @@ class Limits:
 
 
 def generate(rng: random.Random) -> list[Retries | Ejection | Hashing | Limits]:
-    """The policies of one round."""
+    """Generates the random resilience policies for one test round."""
     return [
         *(Retries.generate(rng, condition) for condition in CONDITIONS),
         Retries.generate(rng, rng.choice(list(CONDITIONS)), has_timeout=True),

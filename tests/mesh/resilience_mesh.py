@@ -45,17 +45,17 @@ class Caller:
     """Each instance's queue of outcomes: a status, `reset`, `close`, `timeout` or `hold`. An empty queue means 200."""
     tries: list[Request] = field(default_factory=list)
     releases: queue.Queue[None] = field(default_factory=queue.Queue)
-    """Each item lets one held request end with 200."""
+    """Each item put here releases one request that an instance is holding, with status 200."""
 
     def script(self, outcomes: Sequence[str], instances: Sequence[str] = INSTANCES) -> list[str]:
-        """Returns the list from which the instances take the outcomes."""
+        """Scripts the outcomes of the next requests to `instances`. Returns the shared list of outcomes not yet used."""
         remaining = list(outcomes)
         self.scripts = dict.fromkeys(instances, remaining)
         self.tries = []
         return remaining
 
     def post(self, query: str = "", headers: dict[str, str] | None = None, body: bytes = b"") -> Answer:
-        """The built-in proxy may send a GET again without a retry policy, but never a POST."""
+        """Sends a POST. Unlike a GET, the built-in proxy never resends it without a retry policy."""
         headers = {"x-caller": self.name, **(headers or {})}
         return ask(self.port, f"/{self.service}?{query}", method="POST", headers=headers, body=body, timeout=2 * PATIENCE)
 
@@ -97,7 +97,7 @@ class Mesh:
         self.each("start", self.start)
 
     def each(self, what: str, action: Callable[[Caller], Seen]) -> dict[str, Seen]:
-        """Runs `action` for all callers at once. A failure names every caller that it concerns."""
+        """Runs `action` for all callers concurrently. The error names every caller for which it failed."""
         with ThreadPoolExecutor(len(self.callers)) as pool:
             runs = {caller.name: pool.submit(action, caller) for caller in self.callers}
         errors = {name: error for name, run in runs.items() if (error := run.exception())}

@@ -30,7 +30,7 @@ class Backend:
             disable_nagle_algorithm = True
 
             def handle(self) -> None:
-                # The proxy resets the connection of a response that it retries.
+                # Ignore resets: the proxy resets the connection when it discards a response in order to retry.
                 with contextlib.suppress(ConnectionError):
                     super().handle()
 
@@ -71,7 +71,7 @@ def respond(body: str) -> Json:
 
 
 def routes(abort: int = 418) -> list[Json]:
-    """A route for each feature."""
+    """The router's routes, one for each route policy under test."""
     cors = {
         "AllowOrigins": [{"Exact": ORIGIN}, {"Regex": r"https://[a-z]+\.test"}],
         "AllowMethods": ["GET", "PUT"],
@@ -114,7 +114,7 @@ def routes(abort: int = 418) -> list[Json]:
 
 
 def faults(dc: Datacenter, port: int, v1: Backend) -> None:
-    """Delays and aborts, at either end."""
+    """Checks injected delays and aborts, in the caller's and in the callee's sidecar."""
     assert ask(port, "/abort").status == 418
     assert ask(port, "/grpc", headers={"content-type": "application/grpc"}).headers["grpc-status"] == "14"
     assert {ask(port, "/half").status for _ in range(32)} == {200, 418}
@@ -178,7 +178,7 @@ def forwarding(dc: Datacenter, port: int, v1: Backend, v2: Backend) -> None:
 
 
 def changes_keep_connections(dc: Datacenter, port: int) -> None:
-    """A changed fault applies to an open connection, and replaces no listener."""
+    """Checks that a changed fault injection applies to open connections without replacing an Envoy listener."""
     modified = dc.stats("web", "listener_manager.listener_modified")
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
     connection.connect()
@@ -217,7 +217,7 @@ def delete_router(dc: Datacenter) -> None:
 
 
 def defaults(dc: Datacenter, port: int, v1: Backend) -> None:
-    """`RouteDefaults` with a router and without, and the extension."""
+    """Checks `RouteDefaults` with and without a service-router, and the `praetor/fault` extension."""
     given = {"NumRetries": 3, "RetryOnStatusCodes": [409]}
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"}, RouteDefaults=given)
     dc.shows("web", '"num_retries": 3', plan=['"retries":3'])

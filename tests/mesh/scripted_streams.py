@@ -48,7 +48,7 @@ class Client(raw.Http2):
         self.send(frame(raw.WINDOW_UPDATE, 0, 0, (1 << 20).to_bytes(4, "big")))
 
     def begin_upload(self, exchange: Exchange, application: Application) -> Stream:
-        """Sends half of a request, and waits until the application has its head."""
+        """Sends half of a request, and waits until the application has received its headers."""
         number = 2 * len(self.streams) + 1
         self.streams[number] = Stream(number, exchange, self.window)
         application.exchange = exchange
@@ -104,9 +104,9 @@ class Streams:
     @classmethod
     def generate(cls, rng: random.Random, fault: str, protocol: str) -> Streams:
         outer, inner = (Exchange.generate(rng, one, QUERIES) for one in ("", fault))
-        # Both uploads must fit in the connection's initial window.
+        # The uploads of both streams must fit in the connection's initial HTTP/2 flow control window.
         outer.upload = min(outer.upload, 20_000)
-        # An HTTP/2 application that closes its connection would break both streams.
+        # With HTTP/2, reset the stream instead of closing the connection, which would break the other stream too.
         inner.is_reset |= protocol == "http2"
         return cls(outer, inner, rng.choice(("upload", "download")), rng.choice((500, 16_385, 65_535)), rng.random() < 0.3, rng.choice(raw.RESET_CODES))
 

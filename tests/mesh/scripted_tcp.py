@@ -24,7 +24,7 @@ def reset(connection: socket.socket) -> None:
 
 
 def receive(connection: socket.socket, size: int | None = None, piece: int = 65536) -> tuple[bytes, str]:
-    """Reads `size` bytes, or to the end. Returns them with `open`, `closed` or `reset`."""
+    """Reads `size` bytes, or until EOF. Returns the data and the connection's state: `open`, `closed` or `reset`."""
     data = bytearray()
     while len(data) != size:
         try:
@@ -42,7 +42,7 @@ def pattern(size: int) -> bytes:
 
 
 def connect(address: tuple[str, int], listener: socket.socket) -> tuple[socket.socket, socket.socket]:
-    """Both ends of a connection through the proxies."""
+    """Opens a connection through the proxies, and returns its client and server sockets."""
     listener.settimeout(PATIENCE)
     ends = socket.create_connection(address, PATIENCE), listener.accept()[0]
     for end in ends:

@@ -78,7 +78,7 @@ def lost_hosts_are_noticed(dc: Datacenter) -> None:
         end.sendall(b"unacknowledged")
 
     def ejected() -> int:
-        # The client gives up before the connect timeout.
+        # Use a client timeout shorter than the proxy's connect timeout.
         ask(ports["app"], timeout=0.3)
         return total(dc, "web", "cluster.app.*ejections_active")
 

@@ -84,7 +84,7 @@ class Collector:
         return b""
 
     def traces(self, env: str) -> list[list[str]]:
-        """For each span with this `env` tag, the services from its trace's root down to it."""
+        """For each span with this `env` tag, the chain of services from the trace's root span to that span."""
         spans = {span.ident: span for span in list(self.spans) if span.tags.get("env") == env}
 
         def lineage(span: Span) -> list[str]:

@@ -26,7 +26,7 @@ METHODS = ("GET", "POST", "PUT", "DELETE", "HEAD", "OPTIONS", "PATCH")
 NAMES = ("x-a", "x-b", "x_a")
 VALUES = ("a", "b", "A", "ab", "a,b", "a, b", "")
 FORGED = "forged"
-"""The value of a header that only a proxy should set."""
+"""The forged value that clients send in headers that only a proxy should set."""
 PROXY_HEADERS = ("x-user", "x-payload", "x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address", "x-praetor-fault")
 
 SOURCES = ("127.0.2.1", "127.0.1.1", "127.0.1.2")
@@ -79,11 +79,11 @@ class Sample:
 
 @dataclass
 class Round:
-    """The generated parts of one set of entries."""
+    """The randomly generated parts of the config entries for one test round."""
 
     normalization: Json
     routes: list[Json]
-    """For each route of the router, whether it leads to the second callee, its match, and its destination without the service."""
+    """The router's routes, as (targets the second callee, match, destination without the service)."""
     trusted_hops: int
     intentions: Json
     """The fields of the callees' intentions apart from their sources."""
@@ -91,7 +91,7 @@ class Round:
     listener: Json
     """The policy of the API gateway's listener."""
     rules: list[Json]
-    """For each rule of the API gateway, whether it leads to the second callee, and the rule without its services."""
+    """The API gateway's rules, as (targets the second callee, rule without its services)."""
     ingress: Json
     """The fields of the ingress gateway's service apart from its name."""
 
@@ -107,7 +107,7 @@ class Traffic(Generator):
         return self.pick({"PathPrefix": self.prefix()}, {"PathPrefix": self.prefix()}, {"PathExact": self.prefix()}, {"PathRegex": regex})
 
     def header_match(self, *more: Json) -> Json:
-        # No value has a comma, because only the built-in proxy also matches the joined values of a repeated header.
+        # Generates a header match without commas: only the built-in proxy also matches a repeated header's joined values.
         value = self.pick("a", "b")
         how = self.pick({"Present": True}, {"Exact": value}, {"Prefix": value}, {"Suffix": value}, {"Regex": "a.*"}, *more)
         return {"Name": self.pick(*NAMES), **how} | self.mostly({}, {"Invert": True})
@@ -187,7 +187,7 @@ class Traffic(Generator):
         return str(self.pick(signed(issuer), signed(issuer), self.pick(*invalid, *(signed(issuer, **claims) for claims in changes))))
 
     def credentials(self) -> tuple[Fields, list[str]]:
-        """The headers and query parameters with the tokens of a request."""
+        """Generates the headers and query parameters that carry a request's JWTs."""
         issuer = self.pick(*PROVIDERS)
         token = self.token(issuer)
         usual = presented(issuer, token)

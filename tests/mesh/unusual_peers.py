@@ -33,7 +33,7 @@ LONG_NAME = "nightly-export-" * 5
 
 
 def version_1(dc: Datacenter, name: str, ca: str, curve: str = "P-256", days: int = 2) -> tuple[str, str]:
-    """The files of a certificate without extensions, and of its key."""
+    """Creates an X.509 version 1 certificate, which has no extensions. Returns the certificate and key files."""
     for command in (
         f"req -new -newkey ec -pkeyopt ec_paramgen_curve:{curve} -nodes -subj /CN={name} -keyout {name}.key -out {name}.csr",
         f"x509 -req -in {name}.csr -CA {ca}.pem -CAkey {ca}.key -days {days} -out {name}.pem",

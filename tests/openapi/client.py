@@ -1,4 +1,4 @@
-"""Validates the document that an agent serves, generates a client from it, and uses that client."""
+"""Validates the OpenAPI document that an agent serves, generates a client from it, and uses that client."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ TOKEN = "5e0c7d1a-6f3b-4c59-9a44-0b8f2d7e1c36"
 
 
 def generate(deployment: Deployment, url: str) -> None:
-    """Fetches the document without a token, and makes the package `praetor_client` importable."""
+    """Fetches the OpenAPI document without a token, and generates the importable package `praetor_client` from it."""
     served = requests.get(f"{url}/v1/openapi.json", timeout=TIMEOUT)
     assert (served.status_code, served.headers["Content-Type"]) == (200, "application/json"), served.text
     assert served.content == DOCUMENT.read_bytes(), "the agent serves another document than docs/reference/openapi.json"
     OpenAPIV31SpecValidator(served.json()).validate()
     (deployment.dir / "openapi.json").write_bytes(served.content)
-    # The default hooks only format the code.
+    # Disable the generator's default post hooks, which only format the code.
     settings = "post_hooks: []\ncontent_type_overrides: {application/x-gzip: application/octet-stream}\n"
     (deployment.dir / "generator.yaml").write_text(settings)
     generator = Path(sys.executable).with_name("openapi-python-client")
@@ -63,7 +63,7 @@ def wait_on_key(connect: Json) -> None:
     first = get.sync_detailed("app/mode", client=connect())
     assert base64.b64decode(first.parsed[0].value) == b"blue", first
     index = int(first.headers["X-Consul-Index"])
-    # Only a read that blocks takes its whole `wait`.
+    # Verify that the query really blocks: without a change, it must take its whole `wait` time.
     responses: list[Json] = []
     idle = connect(httpx_args={"event_hooks": {"response": [responses.append]}})
     assert get.sync("app/mode", client=idle, index=index, wait="200ms")[0].modify_index == index

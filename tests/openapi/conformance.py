@@ -20,7 +20,7 @@ ON_EVERY_RESPONSE = {"x-consul-default-acl-policy"}
 
 
 class Api:
-    """An agent's operations by ID."""
+    """Calls an agent's API operations by their OpenAPI `operationId`."""
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -34,7 +34,7 @@ class Api:
         """Path parameters with which each operation has succeeded."""
 
     def send(self, case: Case, token: str | None = None) -> Response:
-        """Sends a request, and fails if the response contradicts the description."""
+        """Sends a request, and fails if the response does not conform to the OpenAPI document."""
         name = case.operation.definition.raw["operationId"]
         headers = {"X-Consul-Token": token or self.token}
         response = case.call(self.url, self.session, headers, timeout=TIMEOUT, allow_redirects=False)

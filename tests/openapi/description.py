@@ -25,7 +25,7 @@ def closed(value: Json) -> Json:
 
 
 def strict_document() -> Json:
-    """The document with closed schemas."""
+    """The OpenAPI document, with schemas changed to reject unlisted fields."""
     document = closed(json.loads(DOCUMENT.read_text()))
     # These objects are returned as the client wrote them, including unknown fields.
     for name in ("NamespaceACLs", "NamespaceDefault"):

@@ -42,7 +42,7 @@ NEVER_SUCCEED = {
     "operator_transfer_leader": "needs a second server",
 }
 NARROWING = {"dc", "partition", "ns", "peer", "node-name", "filter"}
-"""Parameters whose generated values would hide the scenario's data."""
+"""Query parameters whose random values would filter out the data that `scenario.py` created."""
 SETTINGS = {
     "acl": {"enabled": True, "default_policy": "deny"},
     "encrypt": base64.b64encode(bytes(32)).decode(),
@@ -51,14 +51,14 @@ SETTINGS = {
 
 
 def has_invalid_input(api: Api, name: str) -> bool:
-    """Whether the schemas of an operation rule out any query or body."""
+    """Whether an invalid query or body exists for this operation, given its schemas."""
     operation = api.operations[name]
     is_typed = any(parameter.definition["schema"] != {"type": "string"} for parameter in operation.query)
     return is_typed or any(body.media_type == "application/json" for body in operation.body)
 
 
 def fuzz(api: Api, name: str, mode: GenerationMode) -> None:
-    """Half of the requests address what the scenario created, because generated names and datacenters rarely exist."""
+    """Fuzzes one operation. Half of the requests target the scenario's objects, since random names rarely exist."""
     operation = api.operations[name]
     parameters = {parameter.name for parameter in operation.query}
 
@@ -71,7 +71,7 @@ def fuzz(api: Api, name: str, mode: GenerationMode) -> None:
     @given(cases, strategies.booleans())
     def send(case: Case, existing: bool) -> None:
         query = dict(case.query or {})
-        # The agent waits 10 s for an unknown proxy to appear.
+        # `mesh_proxy_configuration` always gets an existing proxy, because the agent waits 10 s for an unknown one.
         if existing or name == "mesh_proxy_configuration":
             case.path_parameters = path
             query = {key: value for key, value in query.items() if key not in NARROWING}
@@ -105,7 +105,7 @@ def read_back(api: Api) -> None:
 
 def main() -> None:
     with isolated("praetor") as deployment:
-        # A network namespace does not hide the host's Unix sockets.
+        # Hide the host's Unix sockets in /run, which a network namespace does not isolate.
         deployment.run("mount -t tmpfs tmpfs /run")
         os.chdir(deployment.dir)
         api = Api(start_agent(deployment, scenario.NODE, "127.0.0.1", SETTINGS))

@@ -28,7 +28,7 @@ def entry_hash(url: str) -> int:
 
 
 def write_entry(url: str) -> None:
-    """Writes an entry with durations that need more than 32 bits, and a hash that no signed integer holds."""
+    """Writes a config entry whose durations overflow 32 bits and whose hash overflows a signed 64-bit integer."""
     upstreams = {"Defaults": {"PassiveHealthCheck": {"Interval": "30s", "BaseEjectionTime": "1m"}}}
     for limit in itertools.count(1):
         entry = {"Kind": "service-defaults", "Name": "web", "MaxInboundConnections": limit, "UpstreamConfig": upstreams}

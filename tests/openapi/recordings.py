@@ -1,4 +1,4 @@
-"""Checks that the responses recorded from Consul in tests/golden match the description."""
+"""Checks that the responses recorded from Consul in tests/golden conform to the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 UNKNOWN = object()
-"""Stands for a value that the recording masks."""
+"""A sentinel for a value that is masked in the recorded response."""
 AT_LEAST = {"catalog": 50, "health": 30, "kv": 30, "session": 10}
 """The minimum number of JSON bodies checked per tag, so that a bug in path matching cannot pass unnoticed."""
 
@@ -41,7 +41,7 @@ def sample(recorded: Json) -> Json:
 
 
 def tolerant(keyword: str, check: Callable[..., Json]) -> Callable[..., Json]:
-    """Makes a schema keyword skip masked values, and the omitted keys of an object with the key `...`."""
+    """Wraps a JSON Schema keyword's validator to skip masked values, and missing keys of objects marked with `...`."""
 
     def checked(validator: Json, value: Json, instance: Json, schema: Json) -> Json:
         if isinstance(instance, dict) and "..." in instance:
@@ -103,7 +103,7 @@ def main() -> None:
             # The agent redirects non-canonical paths before routing, so these responses belong to no operation.
             if operation is None or not isinstance(expected["status"], int) or expected["status"] in (301, 307):
                 continue
-            # The recorded edition has no routes for partitions and namespaces.
+            # The responses were recorded from a Consul edition without the partition and namespace endpoints.
             if operation["tags"] == ["tenancy"]:
                 continue
             if why := contradiction(document, operation, expected, checked):

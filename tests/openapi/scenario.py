@@ -133,7 +133,7 @@ def intentions(api: Api) -> None:
 
 
 def lifecycle(api: Api, operations: str, body: Json, field: str, parameter: str) -> None:
-    """Creates and deletes an object, then creates, updates and reads one that stays."""
+    """Creates and deletes an object, then creates, updates and reads a second object, which is kept."""
     api(operations.format("delete"), **{parameter: api(operations.format("create"), body)[field]})
     key = {parameter: api(operations.format("create"), body)[field]}
     api(operations.format("update"), body, **key)

@@ -1,4 +1,4 @@
-"""A datacenter of two builds for Linux, which exchange a data directory and snapshots. The second may be a launcher for QEMU."""
+"""Tests two Linux builds in one datacenter, exchanging data directories and snapshots. The second may run under QEMU."""
 
 from __future__ import annotations
 

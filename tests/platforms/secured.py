@@ -30,7 +30,7 @@ def generate(deployment: Deployment, program: str, servers: list[Node], clients:
 
 @dataclass
 class Node:
-    """An agent, and the command line of its platform."""
+    """An agent, together with the CLI built for the same platform."""
 
     deployment: Deployment
     name: str
@@ -58,7 +58,7 @@ class Node:
         self.deployment.start(name, f"{self.program} {command}", self.env)
 
     def api(self, path: str, body: Json = None) -> Json:
-        """A GET, or with a body a PUT."""
+        """Sends a GET to the agent's HTTPS API, or a PUT if there is a `body`."""
         request = urllib.request.Request(
             f"https://{self.address}:8501/v1/{path}",
             None if body is None else json.dumps(body).encode(),
@@ -76,7 +76,7 @@ class Node:
         wait_for(f"{self.name} sees {other.name} as {status}", lambda: f"{other.address}:" in self.run(f"members -status {status}"))
 
     def reports(self, check: str, status: str, output: str = "") -> None:
-        """Waits until the catalog has this result."""
+        """Waits until the catalog shows this node's `check` with `status` and an output that contains `output`."""
 
         def arrived() -> bool:
             rows = [(row["Status"], row["Output"]) for row in self.api(f"health/node/{self.name}") if row["CheckID"] == check]
@@ -169,7 +169,7 @@ def _call(own: Node, peer: Node, port: int, protocol: str) -> None:
         aborted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     with socket.create_connection(("127.0.0.1", port), TIMEOUT) as client, client.makefile("rb") as response:
         client.sendall(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-        # This raises an error if the connection ends with a reset.
+        # `read` raises an error if the connection is reset instead of closed cleanly.
         assert f"i am {peer.name}".encode() in response.read()
     own.run(f"intention delete {own.name} {peer.name}")
     wait_for("the call is denied again", lambda: not answers(port, peer.name))

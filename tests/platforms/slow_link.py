@@ -21,7 +21,7 @@ TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 
 
 def _reflect(device: int) -> None:
-    """Returns each IPv4 packet after the delay, with its addresses swapped. Its checksums stay valid."""
+    """Echoes each IPv4 packet after a delay, swapping source and destination, which leaves the checksums valid."""
     queue: collections.deque[tuple[float, bytes]] = collections.deque(maxlen=10_000)
     while True:
         if select.select([device], [], [], max(queue[0][0] - time.monotonic(), 0) if queue else None)[0]:
@@ -33,7 +33,7 @@ def _reflect(device: int) -> None:
 
 
 def run(deployment: Deployment, program: str) -> None:
-    """The agents share an address, and each has ten ports. `program` runs the client."""
+    """Runs the test with `program` as the client agent. The agents share one address and have ten ports each."""
     device = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"slow", IFF_TUN | IFF_NO_PI))
     deployment.run(f"ip address add {BOUND}/30 dev slow")

@@ -20,7 +20,7 @@ def windows_path(path: Path) -> str:
 
 
 def is_running(marker: str) -> bool:
-    """Whether a process has this last argument, other than the shells and commands that start it."""
+    """Whether a process whose last argument is `marker` is running, ignoring its parent shells and `lock` commands."""
     lines = subprocess.check_output(["ps", "-eo", "args"], text=True).splitlines()
     return any(line.strip().endswith(marker) and " /C " not in line and " lock " not in line for line in lines)
 

@@ -60,7 +60,7 @@ function applyButton(change, action, panel, context) {
 
 /** Shows the plan of a change in `panel`, and offers to apply it. @param {Change} change @param {HTMLElement} panel @param {Context} context */
 async function review(change, panel, context) {
-  // An edit empties the panel, so a late plan for older text is never shown.
+  // Render into a child of the panel. An edit empties the panel, so a plan that arrives late for older text is never shown.
   const place = h('div', null, h('p.dim', null, 'Planning…'));
   const verb = change.next ? 'Save' : 'Delete';
   replace(panel, h('h2', null, 'Plan'), place);

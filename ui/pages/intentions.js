@@ -96,7 +96,7 @@ async function change(caller, to, seen, next) {
   throw new Error(`Too many concurrent changes to the intentions for ${to}. Nothing was saved; try again.`);
 }
 
-/** Allows or denies a call, and keeps the rest of its intention. @param {string} caller @param {string} to @param {'allow' | 'deny'} Action */
+/** Sets an intention's action, preserving its other fields. @param {string} caller @param {string} to @param {'allow' | 'deny'} Action */
 export async function setAction(caller, to, Action) {
   const { old } = await stored(caller, to);
   if (old?.Permissions) throw new Error(`${caller} → ${to} now has L7 permissions. Edit the intention instead.`);

@@ -130,7 +130,7 @@ export function show({ signal }) {
     const isFirst = !seen;
     [seen, part] = [found, filtered];
     update();
-    // The overview links to the denied connections, which are below the graph.
+    // Scroll to the connection list below the graph when following the overview page's link to denied connections.
     if (isFirst && query.has('access')) calls.node.scrollIntoView({ block: 'nearest' });
   }, (error) => replace(canvas, trouble(error)), signal, { graph: '' });
   return {

@@ -28,7 +28,7 @@ const servers = (found) => h('div', null,
   h('p', null, found.Healthy ? mark('passing', `Healthy; failure tolerance: ${found.FailureTolerance}`) : mark('critical', `Unhealthy; failure tolerance: ${found.FailureTolerance}`)),
   table(['Server', 'Status', 'Role', 'Address'], (found.Servers || []).map((/** @type {any} */ s) => [node(s.Name), mark(s.Healthy ? 'passing' : 'critical', s.Healthy ? 'healthy' : s.Disk ? `disk ${s.Disk.replace('-', ' ')}` : s.SerfStatus), s.Leader ? 'leader' : s.Voter ? 'voter' : 'non-voter', s.Address]), 'Servers'));
 
-/** One figure of the summary. @param {string} title */
+/** A tile that shows one statistic of the summary. @param {string} title */
 function tile(title) {
   const body = h('div', null, h('div.figure', null, '…'));
   /** @param {string | number} figure @param {string} status @param {string} text @param {string} [path] of the page with the details */

@@ -33,7 +33,7 @@ import { any, bothWays, linked, steady } from './services.js';
 /** A change of stream state does not wake a blocking query, so peering queries use a short wait. */
 export const POLL = { wait: '2s' };
 const NEEDS_WRITE = 'Managing peers requires peering = "write".';
-/** The health mark of each state, worst first. @type {Record<string, string>} */
+/** The health status shown for each peering state, worst first. @type {Record<string, string>} */
 const STATES = { FAILING: 'critical', TERMINATED: 'critical', ESTABLISHING: 'warning', PENDING: 'none', DELETING: 'none', ACTIVE: 'passing' };
 const TABS = { 'imported-services': 'Imported services', 'exported-services': 'Exported services', addresses: 'Addresses' };
 
@@ -45,7 +45,7 @@ const rank = (p) => Object.keys(STATES).indexOf(p.State);
 const ago = (when) => (when ? time(when) : 'never');
 
 /**
- * A form in a dialog, which cannot be submitted twice at once.
+ * A form for a dialog. It cannot be submitted again while a submission is in progress.
  * @param {import('../dom.js').Child} fields @param {string} action @param {() => void} close
  * @param {(form: HTMLElement) => Promise<unknown>} work
  */
@@ -145,7 +145,7 @@ async function all(signal) {
 function section(p, tab) {
   /** @param {import('../dom.js').Child[]} items @param {string} none */
   const lines = (items, none) => (items.length ? h('ul', null, items.map((item) => h('li', null, item))) : h('p.dim', null, none));
-  /** Names outside the default namespace are `namespace/name`. @param {string[] | null} names @param {string} peer */
+  /** Renders service names, which are `namespace/name` outside the default namespace. @param {string[] | null} names @param {string} peer */
   const services = (names, peer) => (names || []).map((full) => {
     const slash = full.indexOf('/');
     return service(full.slice(slash + 1), { peer, namespace: full.slice(0, Math.max(slash, 0)) }, full);

@@ -251,7 +251,7 @@ function proxies(rows, known) {
 async function followRouting(name, body, signal) {
   /** @type {{ ServiceKind: string, Namespace?: string }[]} */
   const registered = await read(`catalog/service/${encode(name)}`, {}, signal);
-  // The graph also links to gateways that have an entry but no instances.
+  // Also look for a config entry, because the service graph links to gateways that are configured but have no instances.
   const configured = async (/** @type {string} */ kind) => (await optional(read(`config/${kind}/${encode(name)}`, {}, signal), null))?.Kind;
   const kinds = registered.length ? registered.map((one) => one.ServiceKind) : await Promise.all(GATEWAYS.map(configured));
   const Kind = GATEWAYS.find((kind) => kinds.includes(kind));
@@ -271,7 +271,7 @@ export async function show({ rest, signal }) {
   const name = rest[0];
   const path = `services/${encode(name)}`;
   const peer = scope.peer || undefined;
-  // Proxies, intentions and routing of an imported service belong to its own cluster.
+  // An imported service has fewer tabs: its proxies, intentions and routing belong to the exporting cluster.
   const tabs = peer ? { instances: TABS.instances, tags: TABS.tags } : TABS;
   const mesh = peer ? [] : await read(`catalog/connect/${encode(name)}`, {}, signal);
   const tab = rest[1] && rest[1] in tabs ? rest[1] : rest[1] ? 'instances' : mesh.length ? 'topology' : 'instances';

@@ -54,7 +54,7 @@ def relink(content: str, source: str, place: str) -> str:
 
 
 def index_keys(content: str) -> str:
-    """Adds `b.c` and `c` as hidden text to a table row that starts with `a.b.c`."""
+    """Makes key suffixes searchable: adds `b.c` and `c` as hidden text to a table row that starts with `a.b.c`."""
 
     def replace(row: re.Match[str]) -> str:
         parts = row[1].split(".")

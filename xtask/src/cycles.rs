@@ -33,7 +33,7 @@ pub(crate) fn list(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Fails if a cycle is too large.
+/// Fails if an import cycle has more than `MODULES_MAX` modules.
 pub(crate) fn enforce(graphs: &[Graph]) -> Result<()> {
     let reports = reports(graphs, MODULES_MAX);
     ensure!(

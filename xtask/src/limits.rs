@@ -7,14 +7,14 @@ use std::{fs, path::Path};
 
 const PAGE: &str = "docs/reference/limits.md";
 
-/// Rewrites the values on the page.
+/// Rewrites the values in `docs/reference/limits.md` from the constants in the code.
 pub(crate) fn update(root: &Path) -> Result<()> {
     let page = fs::read_to_string(root.join(PAGE))?;
     let lines = page.lines().map(|line| current(root, line)).collect::<Result<Vec<_>>>()?;
     Ok(fs::write(root.join(PAGE), lines.join("\n") + "\n")?)
 }
 
-/// Fails if a value on the page is out of date.
+/// Fails if a value in `docs/reference/limits.md` differs from its constant.
 pub(crate) fn check(root: &Path) -> Result<()> {
     for line in fs::read_to_string(root.join(PAGE))?.lines() {
         ensure!(current(root, line)? == line, "{PAGE} is out of date; run `cargo xtask limits`:\n{line}");

@@ -75,7 +75,7 @@ struct Parts<'a> {
     maintainer: &'a str,
     /// The binaries by their installed names. The first is `praetor`.
     programs: Vec<(&'static str, PathBuf)>,
-    /// A build that runs on this host, to generate man pages and completion scripts.
+    /// A `praetor` binary that runs on this host, used to generate man pages and completion scripts.
     generator: &'a Path,
     /// The licences of the bundled libraries.
     notices: String,
@@ -175,7 +175,7 @@ impl Tree {
         Ok(Self(path))
     }
 
-    /// The full path of an entry. Missing parent directories are created with mode 0755, whatever the umask.
+    /// Returns the full path of `to` in this tree, creating missing parent directories with mode 0755 regardless of the umask.
     fn place(&self, to: &str) -> Result<PathBuf> {
         let mut dir = self.0.clone();
         for part in Path::new(to).parent().into_iter().flat_map(Path::components) {
@@ -205,7 +205,6 @@ impl Tree {
         Ok(())
     }
 
-    /// Copies a file of the workspace.
     fn copy(&self, to: &str, mode: u32, from: &Path) -> Result<()> {
         let content = fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
         self.write(to, mode, content)

@@ -41,11 +41,11 @@ fn proto_directories(root: &Path) -> Result<Vec<PathBuf>> {
     Ok(directories)
 }
 
-/// The code for one directory, by file name.
+/// Generates Rust code for the `.proto` files in `directory`, keyed by output file name.
 fn generate(directory: &Path) -> Result<BTreeMap<OsString, String>> {
     let mut sources = list(directory)?;
     sources.retain(|path| path.extension().is_some_and(|extension| extension == "proto"));
-    // Only the debug form of the error has the file and line.
+    // Format the protox error with `Debug`, because only that form includes the file and line.
     let descriptors = protox::compile(sources, [directory]).map_err(|e| anyhow!("{e:?}"))?;
     let out = tempfile::tempdir()?;
     tonic_prost_build::configure()

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use std::{fs, path::Path};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The files that state the version, each with the text that holds it.
+/// The files that state the release version, each with the expected text, in which `VERSION` is a placeholder.
 const VERSIONED_FILES: [(&str, &str); 5] = [
     ("packaging/chart/Chart.yaml", "\nversion: VERSION\n"),
     ("packaging/chart/Chart.yaml", "\nappVersion: VERSION\n"),

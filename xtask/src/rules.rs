@@ -228,7 +228,7 @@ const SHELLS: &[(&str, &[&str])] = &[
 /// The composition root and the test tools, which may depend on any crate.
 const TOP: &[&str] = &["praetor", "white-box-tests", "praetor-fuzz", "bench", "jepsen-lite"];
 
-/// The group of crates that depend on no other group.
+/// The directory of the base crates, which may not depend on workspace crates outside it.
 const BASE: &str = "crates/base";
 
 /// Crates that are not part of the agent.
@@ -268,7 +268,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
 /// Normal dependencies of each workspace crate.
 type Dependencies = BTreeMap<String, BTreeSet<String>>;
 
-/// The dependencies, and the names of the crates in [`BASE`].
+/// Returns each workspace crate's dependencies, and the names of the crates in [`BASE`].
 fn dependencies(root: &Path) -> Result<(Dependencies, BTreeSet<String>)> {
     let out = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args(["metadata", "--format-version=1", "--no-deps", "--offline"])

@@ -1,4 +1,4 @@
-//! ACL rules.
+//! Fuzzes ACL rules.
 
 use acl::{
     Authorizer, Defaults, Level,

@@ -1,4 +1,4 @@
-//! An external authorizer's response to the built-in proxy.
+//! Fuzzes the built-in proxy's handling of an external authorizer's response.
 
 use crate::input::parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};

@@ -143,7 +143,7 @@ fn check_negation<'a, T: filter::Selectable + filter::Record + 'a>(
     rows: impl Iterator<Item = &'a T>,
 ) {
     let Ok(filter) = Filter::<T>::compile(expression) else { return };
-    // The negation may exceed the limit on nesting.
+    // Wrapping the filter in `not (...)` may exceed the nesting limit; skip the check then.
     let Ok(negation) = Filter::<T>::compile(&format!("not ({expression})")) else { return };
     for row in rows {
         assert_ne!(filter.matches(row), negation.matches(row));

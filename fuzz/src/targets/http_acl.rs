@@ -1,4 +1,4 @@
-//! The HTTP API for a token with few permissions.
+//! Fuzzes the HTTP API with an ACL token that has few permissions.
 
 use super::http::{exchange_with, frame};
 use crate::{

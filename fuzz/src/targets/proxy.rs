@@ -20,7 +20,7 @@ use tokio::{
     net::{UnixListener, UnixStream},
 };
 
-/// Forwards everything but `/admin` from the socket `in` to the socket `app`.
+/// A proxy configuration that forwards everything but `/admin` from the socket `in` to the socket `app`.
 fn plan(directory: &Path) -> Update {
     let address = |name| json!({ "Unix": [directory.join(name), null] });
     let admin = json!({ "when": { "Path": { "Prefix": ["/admin", true] } }, "allow": false });
@@ -57,7 +57,7 @@ async fn application(request: Request<Incoming>, target: Option<Vec<u8>>) -> hyp
     Ok(Response::new("ok".to_owned()))
 }
 
-/// Returns the start of the response.
+/// Sends `input` through the proxy and returns the start of the response.
 async fn exchange(input: &[u8]) -> io::Result<Vec<u8>> {
     let (directory, tasks) = (tempfile::tempdir()?, Tasks::new(Shutdown::new()));
     let (listener, connections) = (UnixListener::bind(directory.path().join("app"))?, tasks.clone());

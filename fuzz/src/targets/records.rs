@@ -10,7 +10,7 @@ use types::{
     record::NodeService,
 };
 
-/// The first byte selects the type, and the rest is a message.
+/// Checks that a record survives a codec round trip. The first input byte selects the type; the rest is the encoded record.
 pub(super) fn tagged_record(input: &[u8]) {
     let Some((selector, message)) = input.split_first() else { return };
     match selector % 4 {

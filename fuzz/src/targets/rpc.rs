@@ -1,4 +1,4 @@
-//! The server port.
+//! Fuzzes a server's RPC port.
 
 use crate::{
     fixture::{clock, net, server::Server, simulate, state::assert_reloads},

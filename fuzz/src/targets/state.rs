@@ -37,7 +37,7 @@ pub(super) fn log_entry(input: &[u8]) {
     let mut store = populated();
     for entry in parts(input) {
         let Ok(proposal) = codec::decode::<Proposal>(entry) else { return };
-        // Bytes are compared, because a coordinate may be NaN.
+        // Compare encodings instead of values, because a network coordinate may be NaN.
         let encode = |proposal: &Proposal| codec::encode_as(entry[0], proposal).expect("it was decoded");
         let bytes = encode(&proposal);
         assert_eq!(encode(&codec::decode(&bytes).expect("it was encoded")), bytes);

@@ -52,11 +52,11 @@ pub(crate) enum Occasion {
     Periodic,
     /// Rejoining a member known from an earlier run.
     Rejoin,
-    /// An operator or the configuration named the address.
+    /// An explicit join of an address that an operator or the configuration supplied.
     Join,
 }
 
-/// Why a state exchange failed.
+/// Why a push/pull state exchange failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SyncError {
     /// The peer belongs to another cluster. The caller counts and logs this with [`Driver::refused`].
@@ -534,7 +534,7 @@ impl Driver {
             return Ok(result);
         }
         let turn = self.disk.turn().await.map_err(SaveKeysError::Write)?;
-        // Another request may have changed the keys meanwhile.
+        // Recompute the result: another request may have changed the keyring while this one waited for the disk.
         let (result, after) = preview();
         if let Some(ring) = after {
             let (path, saved) = (path.clone(), ring.clone());

@@ -40,7 +40,7 @@ pub struct SharedPort(Arc<Port>);
 struct Port {
     net: Arc<dyn Net>,
     local_addr: SocketAddr,
-    /// Weak, so that a handle that outlives the tasks does not keep the port bound.
+    /// The UDP socket. The reference is weak so that a handle that outlives the port's tasks does not keep the port bound.
     socket: Weak<dyn Datagram>,
     allowed_cidrs: Vec<Cidr>,
     pools: RwLock<BTreeMap<Option<PoolId>, Weak<Driver>>>,
@@ -74,7 +74,7 @@ impl SharedPort {
         Ok(port)
     }
 
-    /// Where UDP and TCP listen.
+    /// The local address of the UDP socket and the TCP listener.
     pub fn local_addr(&self) -> SocketAddr {
         self.0.local_addr
     }
@@ -83,7 +83,7 @@ impl SharedPort {
         &*self.0.net
     }
 
-    /// `None` once the port is closed.
+    /// The UDP socket, or `None` once the port is closed.
     pub(crate) fn socket(&self) -> Option<Arc<dyn Datagram>> {
         self.0.socket.upgrade()
     }
@@ -184,7 +184,7 @@ impl SharedPort {
             };
             let (port, shutdown) = (self.clone(), tasks.shutdown().clone());
             tasks.spawn("gossip stream", async move {
-                // Dropping a half served stream closes it.
+                // On shutdown or timeout, the partly served stream is dropped, which closes it.
                 let served = tokio::select! {
                     biased;
                     () = shutdown.wait() => return,

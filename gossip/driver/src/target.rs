@@ -19,7 +19,7 @@ pub(crate) enum Target {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("Failed to resolve {target}: {reason}")]
 pub struct ResolveError {
-    /// The target as it was given.
+    /// The join address as the user wrote it.
     pub target: String,
     /// The cause.
     pub reason: TargetError,
@@ -37,19 +37,19 @@ pub enum TargetError {
     /// The target is empty.
     #[error("empty address")]
     Empty,
-    /// This port is not a number from 0 to 65535.
+    /// The port is not a number from 0 to 65535.
     #[error("invalid port \"{0}\"")]
     Port(String),
     /// The target is neither `host:port` nor an IPv6 address.
     #[error("too many colons in address")]
     TooManyColons,
-    /// This name does not resolve.
+    /// The host name does not resolve.
     #[error("lookup {0}: no such host")]
     UnknownHost(String),
-    /// The resolver failed, so this name may still exist.
+    /// The DNS resolver failed, so it is unknown whether the host name exists.
     #[error("lookup {0}: temporary failure in name resolution")]
     ResolverFailure(String),
-    /// The lookup of this name timed out.
+    /// The DNS lookup of the host name timed out.
     #[error("lookup {0}: i/o timeout")]
     Timeout(String),
 }

@@ -1,4 +1,4 @@
-//! The loops of a pool. Each ends with the shutdown signal.
+//! The background tasks of a gossip pool. Each runs until shutdown.
 
 use crate::{
     driver::{Driver, Occasion, SyncError},
@@ -23,7 +23,7 @@ const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
 const SNAPSHOT_AFTER_EACH: Duration = Duration::from_millis(50);
 const SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// Sends the packets that had to wait for the socket.
+/// Sends the packets that were queued because the UDP socket was not writable.
 pub(crate) async fn send(
     driver: Arc<Driver>,
     socket: Arc<dyn Datagram>,
@@ -139,7 +139,7 @@ pub(crate) async fn save_keys(driver: Arc<Driver>, path: PathBuf) {
     }
 }
 
-/// Tells the core when this server's cluster has agreed on its ID.
+/// Passes the cluster ID to the gossip state machine once this server's cluster has agreed on it.
 pub(crate) async fn await_cluster(driver: Arc<Driver>, mut cluster: watch::Receiver<Option<ClusterId>>) {
     let agreed = async { cluster.wait_for(Option::is_some).await.ok().and_then(|id| *id) };
     tokio::select! {

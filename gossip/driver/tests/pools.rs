@@ -226,7 +226,7 @@ async fn keys_rotate_while_the_pool_runs() {
     assert_eq!((listed.keys.len(), listed.keys.get(&new)), (1, Some(&3)));
     assert_eq!(a.handle.keyring(KeyringOp::List, true).await.unwrap().num_nodes, 1);
     assert!(!format!("{listed:?}").contains(&new), "keys stay out of logs");
-    // The pool still works, and the file has the new key.
+    // After the rotation, a new member can join and the keyring file holds the new key.
     let d = Agent::start("d", with_key(2)).await;
     d.join(&b).await;
     for x in [&a, &b, &c, &d] {
@@ -266,7 +266,7 @@ async fn a_hung_disk_refuses_a_new_key_and_does_not_hold_up_joins() {
     let b = Agent::start("b", with_key(1)).await;
     b.join(&a).await;
     b.until_alive(2).await;
-    // Opening a FIFO blocks until its other end is opened.
+    // Simulate a hung disk with a FIFO: opening it blocks until its other end is opened.
     std::fs::remove_file(&path).unwrap();
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
     let installed = b.handle.keyring(KeyringOp::Install(key(2).to_base64()), false).await.unwrap();
@@ -421,7 +421,7 @@ async fn retry_join_waits_for_the_others_and_gives_up_when_told_to() {
         error.contains(&format!("Failed to join {addr}: dial tcp {addr}: connect: connection refused")),
         "{error}"
     );
-    // A host without a name server cannot tell that the name is unknown.
+    // The expected error depends on the test machine: without a name server, the lookup is a temporary failure.
     let cause = runtime::resolver::lookup("no.such.host.invalid", 0).await.unwrap_err();
     let reason =
         if runtime::resolver::is_resolver_failure(&cause) { "temporary failure" } else { "no such host" };

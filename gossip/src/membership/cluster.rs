@@ -19,7 +19,7 @@ use faults::Fault;
 use std::time::Duration;
 use types::{Str, member::ClusterId};
 
-/// A live server that holds a cluster's log.
+/// A live server that holds a cluster's Raft log.
 struct Server {
     id: NodeId,
     datacenter: Str,

@@ -185,7 +185,7 @@ impl Core {
         self.decode_new(record).is_some_and(|meta| self.learn_decoded(meta))
     }
 
-    /// Decodes a record, unless it is known or malformed.
+    /// Decodes a member record. Returns `None` if it is malformed or the roster already holds it.
     pub(super) fn decode_new(&mut self, record: &[u8]) -> Option<Meta> {
         if self.roster.holds(record) {
             return None;

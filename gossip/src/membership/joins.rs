@@ -40,7 +40,7 @@ struct Invitation {
     due: Duration,
 }
 
-/// The joins that this member has yet to pass on.
+/// The joins of new members that this member has yet to announce to the pool.
 #[derive(Default)]
 pub(super) struct Joins {
     /// Members that joined through this member, and have not been announced in a batch yet.

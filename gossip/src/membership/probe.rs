@@ -13,14 +13,14 @@ const SWEEP_INTERVALS: u32 = 4;
 #[derive(Clone, Default, Debug)]
 pub(super) struct Probe {
     pub(super) number: u8,
-    /// The target and the send time; taken when the round trip is measured.
+    /// The target and send time of the outstanding ping. Cleared when its round-trip time is measured.
     pub(super) sent: Option<(NodeId, Duration)>,
-    /// The target and its incarnation at the start.
+    /// The probed member, and its incarnation when the probe started.
     target: Option<(NodeId, Incarnation)>,
     /// No ack has arrived on any path.
     pending: bool,
     answered_directly: bool,
-    /// The target's host refused the TCP fallback.
+    /// Whether the probed member's host refused the TCP fallback connection.
     refused: bool,
     /// The number of acks received directly, indirectly or over TCP, and whether any came over TCP.
     acks: u8,
@@ -32,7 +32,7 @@ pub(super) struct Probe {
     fails_at: Duration,
 }
 
-/// When to probe next.
+/// The schedule of probe rounds.
 #[derive(Default, Debug)]
 pub(super) struct Schedule {
     /// The token of foca's probe timer, which changes when the cycle restarts.
@@ -121,7 +121,7 @@ impl Core {
                 let view = self.random_peers(1, None);
                 self.stage(now, &view);
             }
-            // foca needs this timer even for a probe that was answered.
+            // Deliver the probe's timer to foca, which needs it even if the probe was acknowledged.
             self.with_foca(now, |foca, sink| foca.handle_timer(timer, sink));
             if pending.is_some() {
                 return;

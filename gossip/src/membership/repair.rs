@@ -5,7 +5,7 @@ use crate::NodeId;
 use poll::Backoff;
 use std::time::Duration;
 
-/// With more suspects than this, views are about to change and are not compared.
+/// The most suspects at which membership views are still compared with peers. With more, the views are about to change anyway.
 const SETTLED_SUSPECTS_MAX: usize = 16;
 
 /// The state of membership digest comparisons since our view last changed.

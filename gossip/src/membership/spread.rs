@@ -10,7 +10,7 @@ use foca::{Codec as _, Header, Member, Message, State};
 use std::time::Duration;
 
 const BROADCASTS_MAX: usize = 8_192;
-/// Room for header, updates and broadcasts, after the packet's kind and digest.
+/// The bytes available for the SWIM header, updates and broadcasts, after the packet's kind and digest.
 pub(super) const SWIM_BYTES_MAX: usize = CONTENT_BYTES_MAX - 9;
 /// Size of a gossip message's header between IPv6 members, including the update count.
 const HEADER_BYTES_MAX: usize = 63;
@@ -102,7 +102,7 @@ impl Core {
         self.send_swim(&Header { src: self.id(), src_incarnation: self.sink.incarnation, dst, message });
     }
 
-    /// Sends `header` with the updates and broadcasts that its kind of message carries.
+    /// Sends a SWIM message, piggybacking the queued updates and broadcasts that its message type allows.
     pub(super) fn send_swim(&mut self, header: &Header<NodeId>) {
         let mut bytes = Vec::with_capacity(SWIM_BYTES_MAX);
         if WireCodec.encode_header(header, &mut bytes).is_err() {

@@ -29,13 +29,13 @@ pub enum StreamError {
     /// The peer rejected the request.
     #[error("{0}")]
     Refused(String),
-    /// The other side belongs to another cluster.
+    /// The remote member belongs to another cluster.
     #[error("{0}")]
     OtherCluster(Box<Refusal>),
     /// The peer merged nothing, because the request's cluster ID was missing or is outdated. Retry the request.
     #[error("the member refuses the cluster of this agent")]
     Repeat,
-    /// This member has left.
+    /// The local member has left the pool.
     #[error("member has left")]
     Left,
 }
@@ -156,7 +156,7 @@ impl Core {
         }
         let mut keys_changed = false;
         let body = match StreamMessage::decode(body)? {
-            // See `Self::peek_request`.
+            // A sync request without entries only reads the member list; see `Self::peek_request`.
             StreamMessage::Sync { join: servers_only, entries, .. } if entries.is_empty() => {
                 let mut entries = self.entries(now);
                 entries.retain(|e| {

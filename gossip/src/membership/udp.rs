@@ -17,7 +17,7 @@ pub(super) struct UdpHealth {
 }
 
 impl UdpHealth {
-    /// Records an answered probe. Returns whether a warning is due.
+    /// Records an acknowledged probe. Returns whether to warn that UDP appears to be blocked.
     pub(super) fn record(&mut self, now: Duration, target: NodeId, tcp_only: bool) -> bool {
         if !tcp_only {
             self.all = 0;

@@ -14,7 +14,7 @@ const LAST_CALLERS: usize = 64;
 const LAST_CALLS: u32 = 3;
 
 impl Core {
-    /// Applies `update` if it overrides what is known (SWIM, section 4.2); with `spread`, also passes it on.
+    /// Applies `update` if it overrides the member's known state (SWIM, section 4.2). With `spread`, also gossips it.
     pub(super) fn update(&mut self, now: Duration, update: &Member<NodeId>, spread: bool) {
         let (id, incarnation, state) = (*update.id(), update.incarnation(), update.state());
         if id.key() == self.id().key() {
@@ -62,7 +62,7 @@ impl Core {
             self.forget_run(&id);
             self.counters.members_failed += u64::from(self.roster.run(&id).is_some_and(|n| !n.left));
         }
-        // A full roster refuses new addresses.
+        // The member is still unknown if the roster is full and refused its address.
         if self.roster.run(&id).is_none() {
             return;
         }
@@ -213,7 +213,7 @@ impl Core {
         {
             self.with_foca(now, |foca, sink| {
                 foca.change_identity(next, &mut *sink)?;
-                // Restarts the probe cycle.
+                // Applying an empty batch makes foca restart its probe cycle.
                 foca.apply_many(std::iter::empty(), false, sink)
             });
             self.rejoined(now);

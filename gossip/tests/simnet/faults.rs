@@ -29,7 +29,7 @@ pub struct Detection {
     pub known: Duration,
 }
 
-/// Stops `count` members with `stop`, each `apart` addresses from the next. Panics on a false alarm.
+/// Measures failure detection of `count` members, spaced `apart` addresses and stopped with `stop`. Panics on a false positive.
 pub fn detect(mut sim: Sim, count: usize, apart: usize, stop: fn(&mut Sim, usize)) -> Detection {
     let (start, survivors) = (sim.now, MEMBERS - count);
     let dead = (0..MEMBERS).rev().step_by(apart).take(count);
@@ -51,7 +51,7 @@ pub enum Trouble {
     LossyHostWithoutTcp(f64),
     /// The whole network loses this fraction of packets.
     LossyNetwork(f64),
-    /// The packets of one host are delayed by up to this in each direction.
+    /// One host's packets are delayed by up to this duration in each direction.
     SlowHost(Duration),
     /// Every process stalls again and again, each time for up to this long.
     Saturated(Duration),
@@ -68,7 +68,7 @@ pub enum Alarm {
     Bystander,
 }
 
-/// The first false alarm in 20 s of `trouble`.
+/// Simulates `trouble` for 20 s and returns the failure detector's first false positive, if any.
 pub fn false_alarm(mut sim: Sim, trouble: Trouble) -> Option<Alarm> {
     let host = &mut sim.hosts[TROUBLED];
     match trouble {

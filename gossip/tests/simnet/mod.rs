@@ -48,9 +48,9 @@ pub struct Host {
     pub loss: f64,
     /// Longest extra delay of a datagram in each direction.
     pub delay: Duration,
-    /// The process does not run before this time. Its input is queued.
+    /// The time until which the member's process is paused. Its input is queued meanwhile.
     pub paused_until: Duration,
-    /// TCP probes are refused.
+    /// Whether the host refuses TCP probes.
     pub refuses: bool,
 }
 
@@ -71,18 +71,18 @@ pub struct Sim {
     /// Hash over everything that was delivered, in order.
     pub trace: u64,
     pub packets: u64,
-    /// Sites that the members are spread over.
+    /// The number of sites that the members are spread over.
     pub sites: usize,
     pub hosts: Vec<Host>,
     /// Whether the TCP fallback of a probe gets through. Without it, loss is harder to survive.
     pub stream_pings: bool,
-    /// Largest error of the wall clocks of members that start from now on.
+    /// The maximum wall clock skew given to newly started members.
     pub skew: Duration,
     /// Bytes of all full state exchanges.
     pub stream_bytes: u64,
     /// Full state exchanges.
     pub exchanges: u64,
-    /// If set, the members that start from now on share their records.
+    /// A cache of decoded member records that newly started members share, if set.
     pub records: Option<SharedRecords>,
     /// Timer wakeups of all members.
     pub wakeups: u64,
@@ -199,12 +199,12 @@ impl Sim {
         self.push(self.now + delay, SimEvent::Request { from, to, body, join });
     }
 
-    /// The host goes silent.
+    /// Crashes the host of member `i`, which stops responding.
     pub fn crash(&mut self, i: usize) {
         self.crashed[i] = true;
     }
 
-    /// The process dies, and its host refuses connections.
+    /// Kills the process of member `i`; its host then refuses connections.
     pub fn kill(&mut self, i: usize) {
         self.crash(i);
         self.hosts[i].refuses = true;
@@ -320,7 +320,7 @@ impl Sim {
                     self.wake[i] = resumes;
                     self.push(resumes, what);
                 }
-                // The worst case: overdue timers run before queued input is read.
+                // Model the worst case: when a paused process resumes, its overdue timers fire before it reads queued input.
                 _ => self.push(resumes + Duration::from_micros(1), what),
             }
             return true;

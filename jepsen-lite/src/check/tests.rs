@@ -181,7 +181,7 @@ proptest! {
         nowhere.push(call(99, read(777_777), broken[at].start, end));
         nowhere.sort_by_key(|c| c.start);
         prop_assert_eq!(check(&Register, &nowhere), Verdict::Not);
-        // An acknowledged write that is never seen, though nothing was written after it.
+        // Append a lost write: it is acknowledged and never overwritten, but the next read misses it.
         broken.push(call(99, Op::Delete, end, end + 1));
         broken.push(call(99, write(888_888), end + 2, end + 3));
         broken.push(call(99, read(None), end + 4, end + 5));

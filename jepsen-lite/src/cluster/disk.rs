@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Room for a few segments of the log and two snapshots, so that only the nemesis fills it.
+/// The file system's size. It fits a few Raft log segments and two snapshots, so only the nemesis fills it.
 const SIZE: &str = "size=320m";
 const BALLAST: &str = "ballast";
 
@@ -67,7 +67,7 @@ impl Disk {
     }
 }
 
-/// Empties a data directory, which may be a mount point. A full disk keeps its ballast.
+/// Empties a data directory, which may be a mount point. The ballast file stays, so that a filled disk remains full.
 pub(super) fn clear(dir: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;

@@ -65,7 +65,7 @@ pub struct Setup {
     pub clocks: bool,
     /// Whether disk syncs can be delayed.
     pub slow_disks: bool,
-    /// The first half of the servers is a primary datacenter with ACLs, and the second half its secondary.
+    /// Whether to federate two datacenters: the first half of the servers is the primary, with ACLs, and the rest the secondary.
     pub federated: bool,
     /// The random seed.
     pub seed: u64,
@@ -115,7 +115,7 @@ pub struct Cluster {
     layout: Layout,
 }
 
-/// How the servers are divided, and what is added to each agent's configuration.
+/// How the servers are divided into clusters, and the extra settings for each agent.
 struct Layout {
     /// Servers per cluster.
     size: usize,

@@ -1,4 +1,4 @@
-//! Libraries that are preloaded into a server, and controlled through a file that they map.
+//! `LD_PRELOAD` libraries that inject faults into a server, each controlled through a memory-mapped file.
 
 use crate::net::run;
 use anyhow::{Context, Result, ensure};
@@ -9,7 +9,7 @@ use std::{
     process::Command,
 };
 
-/// A library, and one server's control file: a setting and a counter, of 64 bits each.
+/// A preloaded library and its control file for one server. The file holds a 64-bit setting and a 64-bit counter.
 #[derive(Debug)]
 pub(super) struct Library {
     name: &'static str,

@@ -4,7 +4,7 @@ use super::preload::Library;
 use anyhow::Result;
 use std::{path::Path, time::Duration};
 
-/// The `fsync` and `fdatasync` calls of one server.
+/// Delays and counts the `fsync` and `fdatasync` calls of one server.
 #[derive(Debug)]
 pub struct Syncs(Library);
 

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// One measurement.
+/// One sample of a server's resource usage.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Usage {
     /// Resident anonymous memory, in bytes. It excludes the pages of the binary.

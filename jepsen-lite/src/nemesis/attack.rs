@@ -19,14 +19,14 @@ const REST_MS: Range<u64> = 1200..2500;
 type Stop<'a> = &'a (dyn Fn() -> bool + Sync);
 type LogEvent<'a> = &'a (dyn Fn(&str) + Sync);
 
-/// The faults of one run.
+/// The fault injection of one test run.
 pub struct Attack<'a> {
     mix: &'a Mix,
     plan: &'a Plan,
     processes: Processes<'a>,
     replay: Replay<'a>,
     injected: AtomicUsize,
-    /// A progress check that failed.
+    /// The message of a failed liveness check, if any.
     stalled: Mutex<Option<String>>,
 }
 

@@ -19,7 +19,7 @@ use std::{
 pub(super) struct Injector<'a> {
     pub(super) kind: Nemesis,
     pub(super) rng: SmallRng,
-    /// Selects the variant of the fault.
+    /// The round number, which selects the variant of the fault.
     round: usize,
     cluster: &'a Cluster,
     processes: &'a Processes<'a>,
@@ -44,7 +44,7 @@ impl<'a> Injector<'a> {
         Self { kind, rng, round, cluster, processes, replay, datacenter: 0..0, claimed, limited: None }
     }
 
-    /// Injects the next fault and describes it. `None` if its victims are down or held by other nemeses.
+    /// Injects the next fault and returns its description. `None` if the target servers are down or claimed by other nemeses.
     pub(super) fn inject(&mut self) -> Result<Option<String>> {
         let cluster = self.cluster;
         let mut datacenters = cluster.datacenter_ranges();
@@ -147,7 +147,7 @@ impl<'a> Injector<'a> {
         if self.round.is_multiple_of(2) { self.leader() } else { self.any() }
     }
 
-    /// Servers in a random order.
+    /// The servers of the targeted datacenter, in random order.
     fn shuffled(&mut self) -> Vec<usize> {
         let mut all: Vec<_> = self.datacenter.clone().collect();
         all.shuffle(&mut self.rng);

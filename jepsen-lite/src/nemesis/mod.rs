@@ -48,7 +48,7 @@ pub enum Nemesis {
     Membership,
     /// Old gossip packets are replayed.
     Replay,
-    /// Syncs are slow, or hang.
+    /// `fsync` calls are slow or hang.
     SlowDisk,
     /// One server's links have little bandwidth.
     Bandwidth,

@@ -25,7 +25,7 @@ impl<'a> Processes<'a> {
         Self { cluster, spared, state: Mutex::default() }
     }
 
-    /// Takes control of a server, unless another nemesis has it.
+    /// Claims server `n` for the calling nemesis. Returns false if another nemesis has claimed it.
     pub(super) fn claim(&self, n: usize) -> bool {
         let mut state = self.state.lock();
         // Reap first, so that an earlier exit is not attributed to this fault.
@@ -42,7 +42,7 @@ impl<'a> Processes<'a> {
         self.state.lock().claimed.retain(|n| !servers.contains(n));
     }
 
-    /// Starts the unclaimed servers that are down.
+    /// Restarts the servers that are down and not claimed by a nemesis.
     pub(super) fn restart(&self) -> Result<()> {
         let mut state = self.state.lock();
         self.reap(&mut state);
@@ -76,7 +76,7 @@ impl<'a> Processes<'a> {
             let Some(status) = (!state.claimed.contains(&n)).then(|| server.take_ended()).flatten() else {
                 continue;
             };
-            // Only Praetor promises to survive a disk that fills up while it runs.
+            // Tolerate a clean exit after a start on a full disk. Consul, unlike Praetor, may also exit when its disk fills up later.
             let lacks_space = state.started_on_full_disk.contains(&n)
                 || (!self.cluster.setup().ours && server.disk().is_ok());
             if !(lacks_space && is_orderly(status)) {

@@ -28,7 +28,7 @@ impl<'a> Replay<'a> {
         Ok(packets)
     }
 
-    /// Whether a server has reported a rejected packet, now or earlier.
+    /// Whether any server has so far reported rejecting a replayed gossip packet.
     fn is_rejected(&self) -> bool {
         let rejected = self.rejected.load(Ordering::Relaxed)
             || self.cluster.servers.iter().any(|server| {

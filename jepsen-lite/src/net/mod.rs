@@ -91,7 +91,7 @@ impl Net {
         address(server)
     }
 
-    /// The namespace of a server.
+    /// The name of a server's network namespace.
     pub fn space(&self, server: usize) -> &str {
         &self.spaces[server]
     }

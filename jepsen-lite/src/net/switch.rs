@@ -38,7 +38,7 @@ pub struct Rules {
     pub delay: Duration,
     /// Maximum random extra latency, which reorders packets.
     pub jitter: Duration,
-    /// A server, and the bits per second in each direction of its links to the other servers.
+    /// The throttled server, and the bandwidth of its links to the other servers, in bits per second each way.
     pub bandwidth: Option<(usize, u64)>,
 }
 

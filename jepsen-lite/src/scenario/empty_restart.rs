@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const CLIENT: usize = SERVERS;
 /// The server that loses its disk.
 const EMPTIED: usize = 0;
-/// Every response with status 200 to one of [`READS`] must contain this.
+/// The name of the test's key and service. Every 200 response to one of [`READS`] must contain it.
 const NAME: &str = "steady";
 const READS: [&str; 4] = [
     "/v1/kv/steady?stale",

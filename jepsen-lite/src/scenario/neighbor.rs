@@ -113,7 +113,7 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
 
     for (from, to) in [(0, SERVERS), (SERVERS + 1, 1), (CLIENT, 0), (1, CLIENT)] {
         let path = format!("/v1/agent/join/{}", cluster.agent(to).http().ip());
-        // Whether the join reports its refusal does not matter here.
+        // Ignore the join's response: all that matters is that the clusters stay apart.
         Client::new(cluster.agent(from).http(), JOIN).send("PUT", &path, "");
     }
     if let found @ Some(_) = stay_apart(stage, &sides, "explicit joins") {

@@ -1,4 +1,4 @@
-//! A blocking query on a client agent sees a change in time, although its server goes silent without closing its connections.
+//! Checks that a blocking query on a client agent sees a change in time when its server goes silent without closing connections.
 
 use super::{SERVERS, STEP, Stage, Verdict};
 use crate::{
@@ -20,7 +20,7 @@ const KEY: &str = "/v1/kv/jepsen/watched";
 
 struct Watcher<'a> {
     agent: &'a Server,
-    /// The consistency parameter, with its `&`.
+    /// The query parameter for the consistency mode, including its `&` separator.
     mode: &'static str,
     /// The highest value that the watcher has seen.
     seen: AtomicU64,

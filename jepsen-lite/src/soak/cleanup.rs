@@ -1,4 +1,4 @@
-//! Deletes what a round has stored, so that only a leak makes the servers grow.
+//! Deletes the data of a soak round, so that the servers' resource usage grows only if they leak.
 
 use crate::{
     client::{Client, Done},
@@ -8,7 +8,7 @@ use anyhow::{Result, anyhow, bail};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The accessor IDs of the workloads' tokens contain this.
+/// A substring that identifies the accessor IDs of the tokens that workloads create.
 const TOKEN_MARK: &str = "-0000-4000-8000-";
 
 /// Deletes the workloads' keys, nodes with their services and sessions, tokens and config entries. It can be repeated after an error.

@@ -80,7 +80,7 @@ impl Soak<'_> {
         })
     }
 
-    /// Returns each server's usage after each round.
+    /// Runs the soak rounds and returns each server's resource usage after each round.
     fn rounds(&self, cluster: &Cluster, conclusions: &mut Vec<Conclusion>) -> Result<Vec<Vec<Usage>>> {
         let (begin, dir) = (Instant::now(), &cluster.setup().dir);
         let mut samples = vec![Vec::new(); cluster.servers.len()];

@@ -3,9 +3,9 @@
 //! The first quarter is warm-up. Each remaining quarter is reduced to its minimum, which ignores peaks and the sawtooth of logs and
 //! allocators. A series grows if each minimum exceeds the previous minimum, so neither a single step nor a plateau counts as growth.
 
-/// Three samples for each quarter.
+/// The minimum length of a series for a trend: three samples in each quarter.
 pub const SAMPLES_MIN: usize = 12;
-/// A rise must also exceed this share of the earlier minimum.
+/// The percentage by which a quarter's minimum must exceed the earlier minimum to count as growth.
 const RISE_PERCENT: u64 = 2;
 
 /// The minima of the last three quarters of a series.
@@ -13,7 +13,7 @@ const RISE_PERCENT: u64 = 2;
 pub struct Trend(pub [u64; 3]);
 
 impl Trend {
-    /// `None` with fewer than [`SAMPLES_MIN`] samples.
+    /// Computes the trend of a series; `None` if it has fewer than [`SAMPLES_MIN`] samples.
     pub fn of(samples: &[u64]) -> Option<Self> {
         let len = samples.len();
         let minimum =

@@ -46,7 +46,7 @@ const REWRITTEN: [(u8, Entry); 15] = {
     ]
 };
 
-/// Stores everything that a release of this format can hold.
+/// Writes every kind of data that a release with the storage format `format` supports.
 pub(super) fn store(cluster: &Cluster, format: u8) -> Result<()> {
     let (server, client) = (cluster.servers[0].http(), cluster.clients[0].http());
     stored::store(server, SERVERS).context("servers.txt")?;
@@ -120,7 +120,7 @@ impl<'a> Expected<'a> {
         })
     }
 
-    /// Expects a new entry in the list at `path`.
+    /// Adds `entry` to the list that is expected in the response to `path`.
     pub(super) fn add(&mut self, path: &str, entry: Value) -> Result<()> {
         let rows = self.servers.get_mut(path).and_then(|response| response.body.as_array_mut());
         let rows = rows.with_context(|| format!("{path} was not recorded"))?;
@@ -149,7 +149,7 @@ impl<'a> Expected<'a> {
     }
 }
 
-/// Reads an entry, writes it back edited, and returns it as stored.
+/// Reads a config entry, applies `edit`, writes it back and returns the stored result.
 fn write(agent: &Server, Entry { kind, name, query }: Entry, edit: impl Fn(&mut Value)) -> Result<Value> {
     let path = format!("/v1/config/{kind}/{name}{query}");
     let mut body = get(agent, &path)?;
@@ -158,7 +158,7 @@ fn write(agent: &Server, Entry { kind, name, query }: Entry, edit: impl Fn(&mut 
     get(agent, &path)
 }
 
-/// Reads JSON that must exist.
+/// Fetches `path` as JSON. Any status other than 200 is an error.
 pub(super) fn get(agent: &Server, path: &str) -> Result<Value> {
     let answer = call(agent.http(), "GET", path, "", "");
     ensure!(answer.status == 200, "GET {path}: {} {}", answer.status, answer.body);

@@ -238,7 +238,7 @@ impl Leg<'_> {
         }
     }
 
-    /// Reads everything once more from each server.
+    /// Runs the workload's final reads against each server.
     fn last_reads(
         &self,
         workload: &dyn Workload,

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use std::{fs::OpenOptions, os::unix::process::CommandExt, process::Stdio};
 
 const SERVICE: &str = "echo";
-/// Lines of each log that a failure shows.
+/// The number of lines from each log to include in a failure message.
 const LOG_LINES: usize = 15;
 const INTENTIONS: Entry = Entry { kind: "service-intentions", name: SERVICE, query: "" };
 
@@ -161,7 +161,7 @@ impl<'a> Mesh<'a> {
         serde_json::from_str::<Value>(&answer.body)?["Authorized"].as_bool().context("authorize: no decision")
     }
 
-    /// Waits until a caller gets through, or until it is refused.
+    /// Waits until the calls of `caller` succeed or, if `through` is false, are refused.
     pub(super) fn wait_until(&self, caller: Caller, through: bool) -> Result<()> {
         let state = if through { "is still refused" } else { "still gets through" };
         eventually(TIMEOUT, self.interrupted, || {
@@ -188,7 +188,7 @@ impl<'a> Mesh<'a> {
         self.wait_until(caller, allow)
     }
 
-    /// Removes a caller's intention, so that wildcards decide.
+    /// Removes the intention for `caller`, so that the wildcard intentions apply to it.
     pub(super) fn remove_intention(&self, expected: &mut Expected<'_>, caller: Caller) -> Result<()> {
         expected.edit(&self.cluster.servers[0], [INTENTIONS], |entry| {
             if let Some(sources) = entry["Sources"].as_array_mut() {

@@ -13,13 +13,13 @@ pub const HEAD: &str = "leg      order (* led when it was replaced)           wr
 /// The result of moving all agents from one binary to another.
 #[derive(Debug, Default)]
 pub struct Row {
-    /// `upgrade`, `back` or `format-4`.
+    /// The stage of the upgrade test: `upgrade`, `back` or `format-4`.
     pub leg: &'static str,
     /// The agents in the order of replacement. A star marks an agent that was the leader at the time.
     pub order: String,
     /// Writes that were acknowledged.
     pub writes: usize,
-    /// Calls of the allowed and the denied mesh caller.
+    /// The number of mesh calls made by the allowed and the denied caller.
     pub calls: usize,
     /// The longest time without an acknowledged write.
     pub pause: Duration,

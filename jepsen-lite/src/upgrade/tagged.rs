@@ -127,7 +127,7 @@ fn check_refusal(cluster: &Cluster, old: &Release) -> Result<()> {
     let status = server.wait_end(TIMEOUT);
     let log = server.log().split_off(logged);
     let Some(status) = status else { bail!("the old release runs on data in format {FORMAT}:\n{log}") };
-    // The first release fails on an "unknown format version" or an "unknown snapshot version".
+    // The format 1 release words its error differently: "unknown format version" or "unknown snapshot version".
     let word = if old.format == 1 { "version" } else { "format" };
     ensure!(
         status.code() == Some(1) && log.contains(&format!("{word} {FORMAT}")),

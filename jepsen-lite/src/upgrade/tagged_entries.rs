@@ -57,7 +57,7 @@ mod tests {
     const RECORDED: &str = include_str!("../../../crates/base/types/src/codec/tags.txt");
     /// Records that exist only in the tests of the codec.
     const TEST_RECORDS: [&str; 2] = ["Earlier.", "Later."];
-    /// Each field, and its JSON pointer in the result of [`gateway`].
+    /// The fields that format 4 adds, each with its JSON pointer in the result of [`gateway`].
     const FIELDS: [(&str, &str); 10] = [
         ("ApiGateway.backend_certificate", "/0/BackendCertificate"),
         ("ApiGatewayListener.access", "/0/Listeners/0/Access"),

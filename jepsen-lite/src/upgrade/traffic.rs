@@ -17,7 +17,7 @@ const SHOWN: usize = 3;
 #[derive(Default)]
 pub(super) struct Traffic {
     pub(super) stop: AtomicBool,
-    /// Odd while the client agent restarts.
+    /// A counter incremented before and after each restart of the client agent, so it is odd during a restart.
     epoch: AtomicU32,
 }
 
@@ -30,7 +30,7 @@ impl Traffic {
         Ok(())
     }
 
-    /// Calls until it is stopped. Returns the number of calls and the first violations, timed from `begin`.
+    /// Makes mesh calls as `caller` until stopped. Returns the call count and the first violations, timed from `begin`.
     pub(super) fn run(&self, mesh: &Mesh<'_>, caller: Caller, begin: Instant) -> (usize, Vec<String>) {
         let (mut calls, mut violations) = (0, Vec::new());
         while !self.stop.load(Ordering::SeqCst) {

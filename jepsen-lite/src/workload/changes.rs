@@ -24,7 +24,7 @@ const WAIT: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Changes;
 
-/// A prefix or a service, whose rows have a number and a value.
+/// A KV prefix or a service whose changes are followed. Each of its keys or instances has a number and a value.
 struct Listing {
     key: String,
     is_service: bool,
@@ -90,7 +90,7 @@ impl Listing {
         });
     }
 
-    /// Updates the replica, lists the rows, and records both.
+    /// Updates `replica` from the changes endpoint, fetches the full listing, and records both in the history.
     fn follow(&self, worker: &mut Worker<'_>, replica: &mut Replica) {
         let (changes, listing) = match self.is_service {
             true => (

@@ -1,4 +1,4 @@
-//! Counters: a number and its copy, changed together by transactions.
+//! The counter workload: transactions update a number and a copy of it atomically.
 
 use super::{Checked, Worker, Workload, check_keys, worker};
 use crate::{

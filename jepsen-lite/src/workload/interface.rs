@@ -50,7 +50,7 @@ pub struct Checked {
 /// A violated guarantee.
 #[derive(Debug)]
 pub struct Violation {
-    /// Key of the history.
+    /// The key whose history contains the violation.
     pub key: String,
     /// A description of the violation.
     pub what: String,

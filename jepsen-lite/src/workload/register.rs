@@ -12,7 +12,7 @@ use std::time::Duration;
 const NAMES: u64 = 2;
 const CALLS: u64 = 200;
 const NODE: &str = "jepsen-node";
-/// Catalog writes name their datacenter in the body, and ignore `?dc=`.
+/// The datacenter to name in the body of catalog writes, which ignore `?dc=`.
 const DATACENTER: &str = "dc1";
 
 /// The service registration workload.

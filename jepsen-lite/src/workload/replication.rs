@@ -99,7 +99,7 @@ fn label(worker: &Worker<'_>, number: u64, version: u64) -> String {
     format!("{}{number}/{version}", worker.shared.prefix)
 }
 
-/// The number and version of an object of this run.
+/// Parses an object's number and version from its label. `None` if the label lacks this run's `prefix`.
 fn parse(row: &Value, prefix: &str) -> Option<(u64, u64)> {
     let label = row["Description"].as_str().or(row["Meta"]["label"].as_str())?;
     let (number, version) = label.strip_prefix(prefix)?.split_once('/')?;
@@ -187,7 +187,7 @@ impl Workload for Replication {
         for kind in [Kind::Token, Kind::Entry] {
             let kept = worker.calls.len();
             loop {
-                // Only the last attempt stays in the history.
+                // Drop the calls of the previous attempt, so that only the last attempt stays in the history.
                 worker.calls.truncate(kept);
                 let own_copy = |server| {
                     worker.switch_to(server);

@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_millis(2500);
 
 /// State shared by all clients of a run.
 pub struct Shared<'a> {
-    /// The servers.
+    /// The cluster under test.
     pub cluster: &'a Cluster,
     /// When the run began.
     pub begin: Instant,
@@ -63,7 +63,7 @@ impl<'a> Shared<'a> {
     }
 }
 
-/// One client.
+/// A workload client, which sends requests and records them in its history.
 pub struct Worker<'a> {
     /// State shared by all clients.
     pub shared: &'a Shared<'a>,

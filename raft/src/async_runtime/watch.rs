@@ -33,7 +33,7 @@ impl watch::Watch for Watch {
 
 struct Channel<T> {
     value: RwLock<T>,
-    /// Changes only under the write lock of `value`.
+    /// The version of `value`. It changes only while the write lock of `value` is held.
     version: AtomicU64,
     senders: AtomicUsize,
     receivers: AtomicUsize,
@@ -47,7 +47,7 @@ impl<T: Send + Sync> WatchSender<Watch, T> for Sender<T> {
         if self.0.receivers.load(SeqCst) == 0 {
             return Err(SendError(value));
         }
-        // The old value is dropped outside the lock.
+        // Swap instead of assigning, so that the old value is dropped outside the lock.
         self.send_if_modified(|old| {
             std::mem::swap(old, &mut value);
             true

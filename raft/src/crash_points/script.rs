@@ -71,7 +71,7 @@ pub struct LeaderSnapshot {
     store: Store,
 }
 
-/// One operation.
+/// One storage operation in a crash test script.
 pub enum Action {
     Append(Vec<Entry>),
     Vote(Vote),

@@ -18,7 +18,7 @@ const COMPACT_PAUSE_FACTOR: u32 = 10;
 /// Compaction interval for a disk that is only nearly full and has no segment to purge.
 const IDLE_COMPACT_PAUSE: Duration = Duration::from_secs(60);
 
-/// Runs until the log fails, which ends the agent.
+/// Monitors this server's disk. A fatal failure of the Raft log ends the task and stops the agent.
 pub(crate) async fn run(shared: Arc<Shared>) {
     tokio::select! {
         biased;
@@ -107,7 +107,7 @@ async fn hand_over(shared: &Shared) {
     }
 }
 
-/// Retries a snapshot that failed. While space is short, it also replaces the whole log by a snapshot, which frees deleted data.
+/// Retries failed snapshots. While disk space is low, also compacts the whole log into a snapshot to free deleted data.
 async fn compact(shared: &Shared) {
     let (mut compacted, mut at) = (0, Instant::now());
     loop {

@@ -23,7 +23,7 @@ pub(super) async fn run(shared: &Shared) {
     }
 }
 
-/// Returns whether there was anything to repair. A failed snapshot is logged where it is written.
+/// Tries to repair damaged storage. Returns whether a repair was needed. The snapshot writer logs its own failures.
 async fn attempt(shared: &Shared) -> bool {
     let reading = shared.log.gauge().read();
     if reading.obstacle().is_some() || shared.published.store.load().restore_progress().is_some() {

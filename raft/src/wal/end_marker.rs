@@ -31,7 +31,7 @@ impl LogEnd {
     }
 }
 
-/// The marker file in one directory.
+/// The marker file whose name records where the Raft log ends.
 #[derive(Clone)]
 pub struct EndMarker {
     files: Arc<dyn Files>,
@@ -39,7 +39,7 @@ pub struct EndMarker {
 }
 
 impl EndMarker {
-    /// The marker in `dir`, which is not the directory of the segments.
+    /// Creates a handle for the marker in `dir`, which is separate from the WAL's segment directory.
     pub fn new(files: Arc<dyn Files>, dir: PathBuf) -> Self {
         Self { files, dir }
     }
@@ -52,10 +52,10 @@ impl EndMarker {
         Ok(self.files.list(&self.dir)?.iter().filter_map(|name| LogEnd::parse(name)).max())
     }
 
-    /// Replaces the record. Blocks.
+    /// Records `end` as the end of the log. Does blocking I/O.
     ///
     /// # Errors
-    /// The disk fails; the old record may then stay.
+    /// The disk fails; the previous marker may then remain.
     pub fn write(&self, end: LogEnd) -> io::Result<()> {
         let path = self.dir.join(end.name());
         match self.read()? {

@@ -59,7 +59,7 @@ impl Gauge {
         change(&mut self.reading.lock());
     }
 
-    /// As [`Self::update`], and wakes the watcher.
+    /// Like [`Self::update`], but also wakes the task that waits for changes to this gauge.
     pub(super) fn announce(&self, change: impl FnOnce(&mut Reading)) {
         self.update(change);
         self.notify.notify_one();

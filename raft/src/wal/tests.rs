@@ -176,7 +176,7 @@ async fn the_writer_thread_commits_between_the_deletions_of_a_purge() {
     let (counted, counts) = std::sync::mpsc::channel();
     let (resume, paused) = std::sync::mpsc::channel::<()>();
     let (listed, paused) = (segments.clone(), parking_lot::Mutex::new(paused));
-    // Holds the thread in each commit until the next operation is queued.
+    // This callback blocks the writer thread in each commit until the test has queued the next operation.
     let placed = move |_: &[_]| {
         let _ = counted.send(listed.list().unwrap().len());
         let _ = paused.lock().recv();
@@ -271,7 +271,7 @@ fn a_last_write_cut_at_any_byte_is_dropped_as_a_whole() {
             copy.set_bytes(&path, bytes);
             let (_, found) = open(&copy).unwrap();
             let n = positions(&found).len();
-            // Only the padding may be missing.
+            // The torn write may survive only if the cut removed nothing but zero padding.
             assert!(n == 3 || (n == 6 && after[cut..].iter().all(|b| *b == 0)), "cut at {cut}: {n}");
             // The torn tail is removed permanently, so later appends read back consistently.
             let mut log = Log::open(&copy);

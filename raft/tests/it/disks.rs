@@ -214,7 +214,7 @@ async fn two_of_three_servers_elect_a_leader_with_syncs_of_two_seconds() {
     assert_eq!((next.status_now().term, problem(next)), (term + 1, Some(DiskProblem::Slow)));
 }
 
-/// openraft is told that a vote is saved before it is on disk, so the response has to wait.
+/// The storage layer reports a vote as saved before it is synced, so the vote response must wait for the sync.
 #[tokio::test(start_paused = true)]
 async fn a_vote_counts_only_when_it_is_on_disk() {
     for hung in 0..2 {
@@ -362,7 +362,7 @@ async fn servers_that_bootstrapped_on_read_only_disks_vote_after_a_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn the_only_voter_leads_again_after_a_crash_at_its_first_write() {
-    // The log and the marker of an incomplete log both wait for the disk.
+    // Vary how long the disk is read-only, since both the log write and the `incomplete` marker file wait for it.
     for shortage_ms in (0..600).step_by(20) {
         let (net, files) = (Net::default(), MemFiles::new());
         let server = start(&net, 1, &files).await.unwrap();

@@ -109,7 +109,7 @@ fn chunk(id: &str, at: u32, len: usize) -> Command {
 async fn a_restore_replaces_another_only_after_a_silence() {
     let server = leader(MS * 2).await;
     let running = || server.state().restore_progress().map(|(id, bytes)| (id.to_string(), bytes));
-    // The agent may repeat its own first chunk.
+    // The restore in progress may resend its first chunk, so chunk 0 appears twice.
     for at in [0, 0, 1] {
         server.propose(chunk("a", at, 1)).await.unwrap();
         sleep(Duration::from_secs(29)).await;

@@ -18,7 +18,7 @@ func must[T any](value T, _ *http.Response, err error) T {
 	return value
 }
 
-// The client takes a value only as a file, which must not be empty.
+// body returns the KV value as a non-empty file, the only form that the generated client accepts.
 func body() *os.File {
 	if err := os.WriteFile("value", []byte("blue"), 0o600); err != nil {
 		panic(err)

@@ -78,7 +78,7 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
 
     let intro_token = issue("client1")?;
     client.start()?;
-    // Only an agent with a valid agent token registers its metadata.
+    // `TaggedAddresses` in the catalog prove that the client agent received a valid agent token.
     let synced =
         || manage(client, "GET", "/v1/catalog/node/client1")?["Node"]["TaggedAddresses"].get("lan").cloned();
     wait_for("the client's own registration", synced).with_context(|| client.log())?;
@@ -91,7 +91,7 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
     ensure!(client.call("GET", "/v1/agent/self", "").status == 403, "ACLs are still on");
     let shown = manage(client, "GET", "/v1/agent/self").context("no answer")?.to_string();
 
-    // A damaged file is replaced, and the node keeps its token.
+    // A corrupt file of persisted auto-config settings is replaced, and the node keeps its token.
     client.kill();
     fs::write(&file, "{")?;
     client.start()?;
@@ -136,7 +136,7 @@ fn a_running_client_follows_its_server_through_rebuilds() -> Result<()> {
                auto_config {{ enabled = true intro_token = {token:?} server_addresses = ["127.0.0.1", "127.0.0.2"] }}"#
         ),
     );
-    // Only an agent with a valid certificate and agent token registers its addresses.
+    // `TaggedAddresses` in the catalog prove that the client agent has a valid certificate and agent token.
     let synced = |server: &Node, client: &Node| {
         let lan = || {
             manage(server, "GET", "/v1/catalog/node/client1")?["Node"]["TaggedAddresses"].get("lan").cloned()

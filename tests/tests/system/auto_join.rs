@@ -21,7 +21,7 @@ use std::{
 
 const MOCK: &str = "127.0.0.1:8001";
 const URL: &str = "http://127.0.0.1:8001";
-/// Accepts connections and never answers.
+/// The address of a mock that accepts connections and never responds.
 const SILENT: &str = "127.0.0.1:8002";
 const SECRET: &str = "xyzzy";
 
@@ -34,7 +34,7 @@ fn each_provider_finds_the_server() -> Result<()> {
     // Build the binary, if necessary, before entering the namespace.
     binary()?;
     let dir = tempfile::tempdir()?;
-    // Threads and processes inherit the namespace.
+    // Threads and processes started in this closure inherit the network namespace.
     space.within(|| {
         let (listener, _silent) = (TcpListener::bind(MOCK)?, TcpListener::bind(SILENT)?);
         let done = AtomicBool::new(false);

@@ -20,7 +20,7 @@ fn after(path: &str, response: &Value) -> String {
     format!("{path}&index={}&epoch={}", response["Index"], text(&response["Epoch"]))
 }
 
-/// The data of each server-sent event.
+/// Opens a server-sent event stream at `path`, and yields the JSON data of each event.
 fn events(node: &Node, path: &str, token: &str) -> Result<impl Iterator<Item = Value> + use<>> {
     let mut stream = TcpStream::connect(node.http())?;
     stream.set_read_timeout(Some(WAIT_TIMEOUT))?;

@@ -65,7 +65,7 @@ impl Mesh {
         self.send("GET", "config/?ns=*", &Value::Null)
     }
 
-    /// The exit status and output of a command, with a file for each entry.
+    /// Runs a CLI command with each of `entries` as a file argument. Returns its exit status and output.
     fn run(&self, token: &str, line: &str, entries: &[Value]) -> Result<(i32, String)> {
         let mut command = clean_command(&binary()?);
         command.env("CONSUL_HTTP_ADDR", self.0.nodes[0].http().to_string()).env("CONSUL_HTTP_TOKEN", token);
@@ -93,9 +93,9 @@ impl Mesh {
     }
 }
 
-/// A source, a destination, a method and a path.
+/// A test request, as `(source, destination, (method, path))`.
 type Probe = (&'static str, &'static str, (&'static str, &'static str));
-/// The services that get a request; `None` if any of them denies it.
+/// The services that a request is routed to; `None` if any of them denies it.
 type Verdict = Option<BTreeSet<String>>;
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -224,7 +224,7 @@ fn plans_come_true(seed: u64) -> Result<()> {
         ensure!((status == 0) == items(&plan["Changes"]).all(|one| one["Error"] == ""), "{output}\n{plan}");
         if status != 0 {
             ensure!(mesh.stored()? == stored, "a part was written");
-            // The servers must agree with the plan about each entry.
+            // Write each entry, and check that the servers accept or reject it as the plan predicted.
             for change in items(&plan["Changes"]) {
                 let entry = &entries[usize::try_from(change["Position"].as_u64().context("no position")?)?];
                 ensure!(mesh.send("PUT", "config", entry).is_ok() == (change["Error"] == ""), "{change}");

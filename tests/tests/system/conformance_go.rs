@@ -74,14 +74,14 @@ fn go_client_timed_tests() -> Result<()> {
     Ok(())
 }
 
-/// Returns how many tests ran, or `None` without Go.
+/// Runs the Go test packages. Returns the number of tests run, or `None` if Go is not installed.
 fn suite(packages: &[(&str, &str, &[&str])], only: Option<&str>, skipped: &[&str]) -> Result<Option<usize>> {
     let _permit = harness::load::deployment();
     let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
     if client("go").is_none() {
         return Ok(None);
     }
-    // Go's cache may have been emptied since the installation, and the tests themselves run without an HTTP proxy.
+    // Download the Go modules first: the module cache may have been cleared, and the tests run without an HTTP proxy.
     let mut download = downloading_command(Path::new("go"));
     let out = download
         .args(["list", "-deps", "-test"])
@@ -152,7 +152,7 @@ fn suite(packages: &[(&str, &str, &[&str])], only: Option<&str>, skipped: &[&str
     Ok(Some(seen.len()))
 }
 
-/// A search path that starts with a directory where the program is called `consul`.
+/// A `PATH` value whose first directory provides our binary under the name `consul`.
 fn search_path(scratch: &Path) -> Result<std::ffi::OsString> {
     let bin = scratch.join("bin");
     fs::create_dir(&bin)?;

@@ -8,7 +8,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Whether a script can run in namespaces of its own. Reports a skip if not.
+/// Whether `unshare` can give a script its own network and PID namespaces. Reports a skipped test if not.
 pub(crate) fn can_isolate(script: &str) -> bool {
     let isolation =
         Command::new("unshare").args(["--net", "--pid", "--fork", "--mount-proc", "ip", "link"]).output();
@@ -22,7 +22,7 @@ pub(crate) fn can_isolate(script: &str) -> bool {
 /// Picks the proxy for a single-proxy test: Envoy for an even `PRAETOR_SIM_FIRST_SEED`, otherwise the built-in one. `None` is a skip.
 pub(crate) fn either_proxy() -> Result<Option<PathBuf>> {
     let seed: u64 = std::env::var("PRAETOR_SIM_FIRST_SEED").map_or(Ok(1), |seed| seed.parse())?;
-    // This also installs the Python packages.
+    // Call `envoy()` even for the built-in proxy, because it also installs the Python packages.
     let Some(envoy) = envoy() else { return Ok(None) };
     Ok(Some(if seed.is_multiple_of(2) { envoy } else { binary()? }))
 }

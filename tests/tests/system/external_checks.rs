@@ -128,7 +128,7 @@ fn checkers_share_the_nodes_stay_in_their_networks_and_leave_no_stale_result() -
     status.store(429, Relaxed);
     wait_checks(server, "db", NODES, "warning", "429")?;
 
-    // The other agent stays alive, but can no longer write results.
+    // Revoke the checkers' write access, so that the remaining agent stays alive but cannot store check results.
     put(
         server,
         &format!("/v1/acl/policy/{}", text(&policy["ID"])),

@@ -162,7 +162,7 @@ fn servers_are_unreachable_directly(world: &World) -> Result<()> {
 }
 
 fn shared(world: &World) -> Result<()> {
-    // Registered in dc2, read in dc1 and dc3, over HTTP and DNS.
+    // A service registered in dc2 is visible from dc1 and dc3, over HTTP and DNS.
     world
         .of("dc2-c1")?
         .put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80, "Address": "10.9.9.9"}"#)?;
@@ -177,7 +177,7 @@ fn shared(world: &World) -> Result<()> {
         let records = process.space.within(|| query_dns(dns, "web.service.dc2.consul"))?;
         ensure!(records.iter().any(|r| r.contains("10.9.9.9")), "{agent}: {records:?}");
     }
-    // A key of another datacenter is written and read there.
+    // A key written from dc3 with `?dc=dc2` can be read in dc2.
     world.of("dc3-c1")?.put("/v1/kv/far?dc=dc2", "from dc3")?;
     let read = world.of("dc2-c1")?.call("GET", "/v1/kv/far?raw", "");
     ensure!(read.body == "from dc3", "{read:?}");
@@ -350,7 +350,7 @@ fn gateways_die(world: &mut World) -> Result<()> {
             &load.bad[..load.bad.len().min(5)]
         );
     }
-    // With its own gateway back, dc2 uses it again.
+    // Once its own mesh gateway is running again, dc2 goes back to routing through it.
     let back = || {
         let view = world.of("dc2-s1").ok()?.get("/v1/operator/federation")?;
         let dc1 = view["Datacenters"].as_array()?.iter().find(|d| d["Name"] == "dc1")?.clone();
@@ -442,7 +442,7 @@ fn high_latency_link(world: &mut World) -> Result<()> {
     Ok(())
 }
 
-/// Certificates and gossip keys change under load.
+/// Rotates the TLS certificates and gossip keys under load.
 fn rotate(world: &mut World) -> Result<()> {
     let ((), load) = under_load(world, "dc2-c1", "/v1/kv/key?raw&dc=dc1", "value", |world| {
         for (name, dc, node) in [

@@ -452,7 +452,7 @@ fn outlives_the_agent(agent: &mut Agent, gateway: &Gateway, name: &str, two: u16
     wait_for("it registers again", || agent.get("/v1/agent/service/gw")).with_context(|| gateway.logged())?;
     open.write_all(b"still here")?;
     ensure!(read_text(&mut open, 10)? == "still here", "no tunnel was cut");
-    // A new datacenter has a new trust domain.
+    // The new agent has a new trust domain, so rebuild the SNI name from its CA roots.
     wait_for("its routes", || {
         let roots = agent.get("/v1/connect/ca/roots")?;
         let name = format!("web.default.dc1.internal.{}", roots["TrustDomain"].as_str()?);

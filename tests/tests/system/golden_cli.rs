@@ -1,4 +1,4 @@
-//! Recorded command lines, replayed. `GOLDEN_CLI=members,kv-a` runs some groups only.
+//! Replays command lines recorded from Consul. `GOLDEN_CLI=members,kv-a` runs only those groups.
 
 use anyhow::Result;
 use harness::{
@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-/// Groups replayed at a time.
+/// The number of case groups that are replayed concurrently.
 const JOBS: usize = 2;
 
 #[test]

@@ -7,7 +7,7 @@ use harness::{
 };
 use std::{collections::BTreeMap, sync::Mutex, thread};
 
-/// Agents that run at a time.
+/// The number of agents that run concurrently.
 const JOBS: usize = 3;
 
 #[test]

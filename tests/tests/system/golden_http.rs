@@ -1,4 +1,4 @@
-//! Recorded HTTP requests, replayed.
+//! Replays HTTP requests recorded from Consul.
 
 use anyhow::Result;
 use harness::{

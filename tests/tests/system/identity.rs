@@ -13,7 +13,7 @@ fn arguments(node: &mut Node, more: &[&str]) {
     node.args = ["-hcl", SERVICE, "-hcl", NO_LEAVE].iter().chain(more).map(|a| (*a).to_owned()).collect();
 }
 
-/// The address records of a name, without their headers.
+/// The IP addresses that `name` resolves to in a node's DNS.
 fn addresses(of: &Node, name: &str) -> Option<Vec<String>> {
     let records = query_dns(of.dns(), name).ok()?;
     Some(records.iter().filter_map(|r| r.split_whitespace().last().map(str::to_owned)).collect())

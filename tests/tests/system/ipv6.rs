@@ -51,7 +51,7 @@ fn proxies_listen_at_the_ipv6_address_of_their_node() -> Result<()> {
         output("ip", &format!("-6 addr add {CLIENT}/128 dev lo nodad"))?;
         let _agent = run(&format!("agent -dev -bind {CLIENT} -client 127.0.0.1"))?;
         let http = SocketAddr::from(([127, 0, 0, 1], 8500));
-        // Both services are the agent's own HTTP API.
+        // Both services use the agent's own HTTP API as their application.
         for (name, upstream, port) in [("a", "b", 9001), ("b", "a", 9002)] {
             let proxy = json!({"Upstreams": [{"DestinationName": upstream, "LocalBindPort": port}]});
             let service =

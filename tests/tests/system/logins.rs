@@ -29,7 +29,7 @@ const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 const LATER: u64 = 4_102_444_800;
 const EARLIER: u64 = 1_600_000_000;
 
-/// Signs tokens.
+/// Signs JWTs for the login tests.
 pub(super) struct Signer(EcdsaKeyPair);
 
 impl Signer {
@@ -125,7 +125,7 @@ fn log_in(node: &Node, method: &str, bearer: &str) -> HttpResponse {
     node.call("POST", "/v1/acl/login", &json!({"AuthMethod": method, "BearerToken": bearer}).to_string())
 }
 
-/// The secret of the new token, and the name of its service.
+/// Extracts the token's secret and service name from a successful login response.
 fn secret(answer: &HttpResponse) -> Result<(String, String)> {
     ensure!(answer.status == 200, "{} {}", answer.status, answer.body);
     let token: Value = serde_json::from_str(&answer.body)?;

@@ -12,7 +12,7 @@ use std::{fs::File, process::Command, time::Duration};
 const ACCESSOR: &str = "a0000000-0000-4000-8000-00000000000a";
 const SECRET: &str = "b0000000-0000-4000-8000-00000000000b";
 
-/// A single server with ACLs.
+/// The source or destination of a migration: a single server with ACLs.
 struct Side {
     cluster: Cluster,
     token: &'static str,

@@ -36,7 +36,7 @@ fn text(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-/// A command against `node`, started by `env` with these options.
+/// Builds a CLI command against `node`, run through env(1) with the arguments in `env`.
 fn cli(node: &Node, env: &[&str], args: &[&str]) -> Result<Command> {
     let mut command = clean_command(Path::new("env"));
     command.args(env).arg(binary()?).args(args).stdin(Stdio::null());

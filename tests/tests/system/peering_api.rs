@@ -49,7 +49,7 @@ fn cli(node: &Node, line: &str) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
 
-/// Waits until a name resolves to exactly this address, or with `""` to none.
+/// Waits until `name` resolves to exactly `address`, or to nothing if `address` is empty.
 fn resolves(node: &Node, name: &str, address: &str) -> Result<()> {
     let found = || {
         let records = query_dns(node.dns(), name).ok()?;
@@ -138,7 +138,7 @@ fn imports(_exporter: &Node, west: &Cluster) -> Result<()> {
     resolves(client, "web.service.consul", "")
 }
 
-/// A resource exports its services, and leaves the other exports alone.
+/// Checks that exporting services through the resource API leaves the existing exports unchanged.
 fn resources(exporter: &Node, west: &Cluster) -> Result<()> {
     let client = &west.nodes[1];
     let before = get(exporter, "/v1/exported-services");
@@ -154,7 +154,7 @@ fn resources(exporter: &Node, west: &Cluster) -> Result<()> {
     resolves(client, "db.service.east.peer.consul", "")
 }
 
-/// The server answers DNS from its cache, the client agent by RPC.
+/// Checks sameness groups in DNS on the server, which answers from its cache, and on the client agent, which uses RPC.
 fn sameness_groups(exporter: &Node, west: &Cluster) -> Result<()> {
     let client = &west.nodes[1];
     let everywhere = |name, address| west.nodes.iter().try_for_each(|node| resolves(node, name, address));

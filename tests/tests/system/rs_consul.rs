@@ -28,7 +28,7 @@ fn rust_client_suite() -> Result<()> {
     let Some(package) = client("rust") else { return Ok(()) };
     let agent = Agent::start(&package)?;
     let mut text = String::new();
-    // The unit tests first, as cargo runs them.
+    // Sort the test binaries so that the unit tests run first, as under `cargo test`.
     let suites = fs::read_dir(package.join("suites"))?.map(|entry| Ok(entry?.path()));
     for suite in suites.collect::<Result<BTreeSet<_>>>()? {
         let mut command = clean_command(&suite);

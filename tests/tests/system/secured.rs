@@ -45,7 +45,7 @@ pub fn restart_server(cluster: &mut Cluster) -> Result<()> {
     cluster.nodes.iter().filter(|node| node.runs()).try_for_each(wait_ready)
 }
 
-/// The JSON of a response with status 200.
+/// Sends a request and returns its JSON body. Any status other than 200 is an error.
 pub fn ask(node: &Node, method: &str, path: &str, body: &str, token: &str) -> Result<Value> {
     let answer = call(node.http(), method, path, body, token);
     ensure!(answer.status == 200, "{method} {path} on {}: {answer:?}", node.name);
@@ -64,7 +64,7 @@ pub fn delete(node: &Node, path: &str) -> Result<Value> {
     ask(node, "DELETE", path, "", MANAGEMENT)
 }
 
-/// Checks the status of a response, and that its head or body has a text.
+/// Checks that a request gets `status`, and that the response's headers or body contain the given text.
 pub fn refused(
     node: &Node,
     (method, path, body): (&str, &str, &str),
@@ -87,7 +87,7 @@ pub struct Token {
     pub policy: String,
 }
 
-/// Creates a token with a policy of this name.
+/// Creates a policy from `name` and `rules`, and a token linked to it.
 pub fn token(node: &Node, name: &str, rules: &str) -> Result<Token> {
     let policy = put(node, "/v1/acl/policy", &json!({ "Name": name, "Rules": rules }))?;
     let token = put(node, "/v1/acl/token", &json!({ "Policies": [{ "Name": name }] }))?;
@@ -117,7 +117,7 @@ pub fn command(node: &Node, token: &str, args: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// The output of a command that succeeds.
+/// Runs a CLI command that must succeed, and returns its output.
 pub fn run(node: &Node, token: &str, args: &[&str]) -> Result<String> {
     let output = command(node, token, args)?.output()?;
     ensure!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));

@@ -326,7 +326,7 @@ fn a_secondary_has_the_partitions_and_namespaces_of_the_primary() -> Result<()> 
     primary.put("/v1/acl/policy", &json!({ "Name": "operator", "Rules": r#"operator = "write""# }))?;
     reaches(&["default", "empty", "used"])?;
 
-    // A write in the secondary is stored in the primary, and usable at once.
+    // A partition or namespace created through the secondary is stored in the primary, and is usable immediately.
     secondary.put("/v1/partition", &json!({ "Name": "team" }))?;
     secondary.put("/v1/namespace?partition=team", &json!({ "Name": "shop" }))?;
     secondary.put("/v1/kv/x?partition=team&ns=shop", &json!(1))?;

@@ -158,7 +158,7 @@ fn rotates(cluster: &Cluster, change: impl FnOnce(&Node) -> Result<String>) -> R
     verify(cluster.dir(), &old_leaf, &roots(primary).context("roots")?)
 }
 
-/// The primary presents a peering certificate of the mesh CA.
+/// Checks that the primary's server presents a peering certificate signed by the mesh CA.
 fn accepts_peers(cluster: &Cluster) -> Result<()> {
     let primary = cluster.node("server1")?;
     let domain = primary.get("/v1/connect/ca/roots").context("roots")?["TrustDomain"].take();
@@ -190,7 +190,7 @@ fn scenario(program: &Path, cluster: &mut Cluster) -> Result<()> {
     let refusal =
         |service: &str| primary.call("GET", &format!("/v1/agent/connect/ca/leaf/{service}"), "").body;
 
-    // A revoked token is replaced without a failed request.
+    // After its Vault token is revoked, the server gets a new one without failing a certificate request.
     vault.put("sys/leases/revoke-prefix/auth/approle/login", json!({ "sync": true }))?;
     ensure!(refusal("revoked").contains("CertPEM"));
 

@@ -97,7 +97,7 @@ fn flips_seen_by_a_blocked_query(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Acknowledged keys that do not read back.
+/// Returns those of the acknowledged `keys` that a consistent read does not return.
 fn missing<'a>(node: &Node, keys: &'a [String]) -> Vec<&'a String> {
     let lost = |k: &&String| {
         let read = || {
@@ -109,7 +109,7 @@ fn missing<'a>(node: &Node, keys: &'a [String]) -> Vec<&'a String> {
     keys.iter().filter(lost).collect()
 }
 
-/// The leader dies under writes.
+/// Kills the leader while a client is writing keys.
 fn leader_dies(cluster: &mut Cluster) -> Result<(String, Vec<String>)> {
     let leader = cluster.leader()?;
     let (stop, client) = (AtomicBool::new(false), cluster.node("client2")?.http());

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 const STATE: &str = "/v1/operator/autopilot/state";
 const ZONES: &str = r#"autopilot { redundancy_zone_tag = "zone" server_stabilization_time = "1s" }"#;
 
-/// `Status` and `NodeType` by server.
+/// Each server's `Status` and `NodeType` in the autopilot state.
 fn parts(node: &Node) -> Option<BTreeMap<String, (String, String)>> {
     parts_in(&node.get(STATE)?)
 }
@@ -39,7 +39,7 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
     let zones = [("server1", "a"), ("server2", "b"), ("server3", "c"), ("client1", "c"), ("client2", "a")];
     for (name, zone) in zones {
         let node = cluster.node_mut(name)?;
-        // The clients of the example are servers here.
+        // `-server` also turns the example cluster's client agents into servers.
         node.args =
             ["-server", "-hcl", ZONES, "-node-meta", &format!("zone:{zone}")].map(str::to_owned).into();
     }

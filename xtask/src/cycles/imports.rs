@@ -23,7 +23,7 @@ type Segments = Vec<String>;
 pub(crate) struct Graph {
     /// Source files, the crate root first.
     pub(crate) files: Vec<PathBuf>,
-    /// Item names, by the indexes of the importing and the defining file.
+    /// The names of imported items, keyed by the indexes of `(importing file, defining file)`.
     pub(super) imports: BTreeMap<(usize, usize), BTreeSet<String>>,
 }
 
@@ -72,7 +72,7 @@ struct Tree {
 }
 
 impl Tree {
-    /// Adds the first of `candidates` that exists. Its submodules are in `directory`.
+    /// Adds the first existing file in `candidates` as a module whose submodules are in `directory`.
     fn add_file(
         &mut self,
         candidates: &[PathBuf],
@@ -162,7 +162,7 @@ impl Tree {
         if (is_prefix && child.is_some()) || active.contains(&(at, name)) {
             return child;
         }
-        // A lower-case prefix is a module or a crate, never a function.
+        // A lower-case segment followed by `::` names a module or crate, never a function.
         if module.items.contains(name) && !(is_prefix && name.starts_with(char::is_lowercase)) {
             return Some(Target::Item { file: module.file, name });
         }

@@ -1,4 +1,4 @@
-//! The cycle rule, applied to crates held in memory.
+//! Tests the import cycle check on in-memory crates.
 
 use super::*;
 

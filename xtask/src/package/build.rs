@@ -90,7 +90,7 @@ fn prefixes(root: &Path, mut cargo: Command) -> Result<BTreeMap<PathBuf, String>
     let mut prefixes = BTreeMap::from([
         (root.to_owned(), String::new()),
         (generated.into(), "target".to_owned()),
-        // The standard library has this path if the component `rust-src` is installed.
+        // Remap the standard library's source path, which is under the sysroot if the `rust-src` component is installed.
         (
             Path::new(rustc("--print=sysroot")?.trim()).join("lib/rustlib/src/rust"),
             format!("/rustc/{commit}"),
@@ -141,7 +141,7 @@ mod tests {
         Ok(())
     }
 
-    /// Generates code, and asks the C compiler for the date.
+    /// A build script whose generated code embeds its own path and the C compiler's `__DATE__`.
     const BUILD_SCRIPT: &str = r#"fn main() {
         let script = "cd \"$OUT_DIR\" && echo '[file!(), __DATE__]' | cc -E -P - >generated.rs";
         assert!(std::process::Command::new("sh").args(["-c", script]).status().unwrap().success());

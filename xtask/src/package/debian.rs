@@ -1,4 +1,4 @@
-//! The Debian package.
+//! Builds the Debian package.
 
 use super::{Parts, Tree, VERSION, output, share};
 use anyhow::{Context, Result, ensure};
@@ -64,7 +64,7 @@ pub(super) fn maintainer(root: &Path) -> Result<String> {
     mailbox(variable("DEBFULLNAME"), variable("DEBEMAIL"), author)
 }
 
-/// `Name <address>`, as Debian Policy 5.6.2 requires. `email` may have that form itself.
+/// Formats the maintainer as `Name <address>` (Debian Policy 5.6.2). `email` may already have that form.
 fn mailbox(
     name: Option<String>,
     email: Option<String>,

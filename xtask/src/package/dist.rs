@@ -27,7 +27,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Reads the arguments after the task.
+    /// Parses the command-line arguments that follow the xtask's name.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
         let (mut options, mut named) = (Self::default(), Vec::new());
         while let Some(name) = args.next() {

@@ -82,7 +82,7 @@ fn is_reference(reference: &str) -> bool {
 /// # Errors
 /// A binary, or a tool that the image contains, is missing.
 pub(crate) fn image(root: &Path, options: Options) -> Result<()> {
-    // These checks come first because the build takes many minutes.
+    // Check for the host's tools and Envoy before the build, which takes many minutes.
     let tools = host::Tools::find("/".as_ref(), std::env::consts::ARCH)?;
     if let Some(envoy) = &options.envoy {
         check_envoy(envoy)?;
@@ -111,7 +111,7 @@ pub(crate) fn image(root: &Path, options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Writes one image for several targets, each with the directory of its binaries. Their tools are downloaded from Debian.
+/// Writes a multi-architecture image from `(target, binary directory)` pairs. System tools are downloaded from Debian.
 pub(super) fn for_targets(root: &Path, targets: &[(Target, PathBuf)], out: &Path) -> Result<()> {
     let scratch = tempfile::tempdir_in(out)?;
     let mut archive = Archive::new(scratch.path())?;

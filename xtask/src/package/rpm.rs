@@ -1,4 +1,4 @@
-//! The RPM package.
+//! Builds the RPM package.
 
 use super::{Parts, Tree, VERSION, debian, output};
 use anyhow::{Context, Result};
@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-/// These make the package reproducible, and readable by RHEL 8.
+/// RPM macro definitions that make the package reproducible and readable by RHEL 8.
 const SETTINGS: [&str; 6] = [
     "_buildhost localhost",
     "_build_id_links none",

@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// The crates, and the JavaScript libraries of the web UI.
+/// Builds the SBOM, which lists the Rust crates and the web UI's JavaScript libraries.
 pub(super) fn document(root: &Path, target: Target) -> Result<Value> {
     let mut components = Vec::new();
     for package in notices::crates(root, target, target.binaries())? {

@@ -71,7 +71,7 @@ impl Target {
         self.is_linux() && self.architecture == std::env::consts::ARCH
     }
 
-    /// `praetor-k8s` runs only on Linux.
+    /// The binaries to ship for this target. `praetor-k8s` runs only on Linux.
     pub(super) fn binaries(self) -> &'static [&'static str] {
         if self.is_linux() { &super::BINARIES } else { &["praetor"] }
     }

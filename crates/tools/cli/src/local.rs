@@ -89,7 +89,7 @@ pub struct StateRecord<'a> {
     pub data: &'a dyn Fn() -> String,
 }
 
-/// Records of one kind that cannot be restored for one reason.
+/// A group of snapshot records of one kind that cannot be restored, all for the same reason.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Loss {
@@ -119,7 +119,7 @@ pub struct RecoveryServer {
     pub id: String,
     /// The address of the server port.
     pub address: String,
-    /// Name, if known.
+    /// The server's node name, if known.
     pub name: String,
     /// Whether the server is a voter.
     pub voter: bool,

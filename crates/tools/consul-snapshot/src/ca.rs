@@ -65,7 +65,7 @@ impl Ca {
     }
 
     pub(crate) fn finish(self, out: &mut Output<'_>) -> Result<()> {
-        // Without an active root, Consul had not initialized its CA.
+        // If the snapshot has no active root, Consul never initialized its CA and there is nothing to convert.
         let (Some(stored), Some(active)) = (&self.config, self.roots.iter().find(|root| root.active)) else {
             return Ok(());
         };

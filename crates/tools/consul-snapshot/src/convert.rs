@@ -1,4 +1,4 @@
-//! Converts a state record by record.
+//! Converts the state in a Consul snapshot, record by record.
 //!
 //! Keys, catalog rows, sessions, queries and config entries are written as they are read. ACL objects, the CA and peerings refer to
 //! records that come later, and are written at the end.
@@ -32,7 +32,7 @@ pub type CheckAuthMethod = fn(&AuthMethod, &[BindingRule]) -> std::result::Resul
 /// The result of [`convert`].
 #[derive(Debug)]
 pub struct Converted {
-    /// The records that the output lacks.
+    /// The records that could not be converted and are missing from the output.
     pub losses: Vec<Loss>,
     head: Head,
 }
@@ -51,7 +51,7 @@ impl Converted {
 pub(crate) struct Output<'a> {
     builder: Builder<&'a mut dyn Write>,
     pub(crate) losses: Losses,
-    /// The highest index so far.
+    /// The highest Raft index seen so far.
     index: u64,
 }
 
@@ -144,7 +144,7 @@ impl Pending {
                     FIRST_ENTERPRISE_TYPE.. => ("Enterprise record", format!("type {number} cannot be read")),
                     _ => ("Record", format!("type {number} is unknown")),
                 };
-                // The ID of a legacy token is its secret, so only names are shown.
+                // Report the lost record by name, never by ID: the ID of a legacy token is its secret.
                 let name = record.text("Name").ok().filter(|name| !name.is_empty());
                 out.losses.add(kind, &Tenancy::default(), name.as_deref().unwrap_or("unnamed"), reason);
                 Ok(())

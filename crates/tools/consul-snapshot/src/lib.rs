@@ -23,7 +23,7 @@ pub use records::{RawRecord, is_consul, walk};
 use catalog::snapshot::SnapshotError;
 use std::io;
 
-/// Why a state could not be read or converted.
+/// Why the state in a Consul snapshot could not be read or converted.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The input could not be read.

@@ -30,7 +30,7 @@ impl fmt::Display for Loss {
     }
 }
 
-/// Losses by kind and reason, in bounded memory.
+/// Counts the unconvertible records by kind and reason, in bounded memory.
 #[derive(Default)]
 pub(crate) struct Losses(BTreeMap<(&'static str, String), (u64, Vec<String>)>);
 

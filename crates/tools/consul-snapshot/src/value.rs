@@ -19,7 +19,7 @@ const RESERVED_BYTES_MAX: u64 = 64 << 10;
 const INDEX_MAX: u64 = 1 << 62;
 /// Seconds from the year 1, where Go's times begin, to 1970.
 const UNIX_EPOCH_S: i64 = 62_135_596_800;
-/// Fields that hold a time.
+/// Names of the record fields that hold a timestamp.
 const TIMES: [&str; 10] = [
     "CreateTime",
     "ExpirationTime",
@@ -142,7 +142,7 @@ impl Decoder<'_> {
     fn pair(&mut self, depth: usize) -> Result<(Str, Value)> {
         let key = match self.value(depth)? {
             Value::Raw(text) => Str::new(String::from_utf8_lossy(&text)),
-            // The keys of a bound API gateway's services are maps.
+            // A bound API gateway's services are keyed by maps instead of strings; use the key's `Name` field.
             other => other.text("Name").unwrap_or_default(),
         };
         Ok((key, self.value(depth)?))
@@ -164,7 +164,7 @@ fn wrong(key: &str, wanted: &str) -> Error {
     damaged(format!("{key} is not {wanted}"))
 }
 
-/// Refuses an index that leaves no room for later writes.
+/// Rejects a Raft index so high that later writes could overflow it.
 pub(crate) fn checked_index(index: u64) -> Result<u64> {
     if index <= INDEX_MAX { Ok(index) } else { Err(damaged(format!("index {index} is too high"))) }
 }
@@ -187,7 +187,7 @@ impl Value {
         fields.iter().find(|(name, _)| name == key).map_or(&NIL, |(_, value)| value)
     }
 
-    /// Removes a field.
+    /// Removes and returns a field of a map; `Nil` if it is missing.
     pub(crate) fn take(&mut self, key: &str) -> Self {
         let Self::Map(fields) = self else { return Self::Nil };
         fields.iter().position(|(name, _)| name == key).map_or(Self::Nil, |at| fields.remove(at).1)
@@ -210,7 +210,7 @@ impl Value {
         self.get(key).as_bytes(key)
     }
 
-    /// Bytes that are not UTF-8 are replaced, as in Consul's responses.
+    /// Reads the field `key` as a string. Invalid UTF-8 is replaced, as in Consul's responses.
     pub(crate) fn text(&self, key: &str) -> Result<Str> {
         Ok(Str::new(String::from_utf8_lossy(self.bytes(key)?)))
     }
@@ -246,7 +246,7 @@ impl Value {
         }
     }
 
-    /// Unix milliseconds; 0 for a time that is not set.
+    /// Reads the timestamp field `key` as Unix milliseconds; 0 if it is not set.
     pub(crate) fn time_ms(&self, key: &str) -> Result<i64> {
         match self.bytes(key)? {
             [] => Ok(0),

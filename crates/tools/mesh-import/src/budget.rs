@@ -21,7 +21,7 @@ pub(crate) const ITEM_BYTES: usize = 128;
 /// The cost of a map lookup or an allocation, in steps.
 pub(crate) const LOOKUP_STEPS: usize = 8;
 
-/// An amount of memory and work.
+/// An amount of memory and CPU work to charge against the import's budget.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Cost {
     pub bytes: usize,
@@ -34,7 +34,7 @@ impl Cost {
         Self { bytes: count.saturating_mul(bytes), steps: 0 }
     }
 
-    /// The work of `count` times `steps`.
+    /// The cost of `count` operations of `steps` work steps each.
     pub fn work(count: usize, steps: usize) -> Self {
         Self { bytes: 0, steps: count.saturating_mul(steps) }
     }
@@ -112,14 +112,13 @@ impl Budget {
     }
 }
 
-/// The estimated memory of a part of an entry.
+/// The estimated memory, in bytes, of a value within a config entry.
 pub(crate) fn size(value: &impl Value) -> usize {
     let mut size = Size(0);
     value.show(&mut size);
     size.0
 }
 
-/// The estimated memory of an entry's body.
 pub(crate) fn body_size(body: &EntryBody) -> usize {
     let mut size = Size(0);
     body.show_fields(&mut size);

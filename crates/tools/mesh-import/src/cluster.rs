@@ -38,7 +38,7 @@ pub(crate) struct Workload<'a> {
     pub services: Vec<Name>,
 }
 
-/// A Service with pods that a selector matches.
+/// A Kubernetes Service with at least one pod that a workload selector matches.
 #[derive(PartialEq, Debug)]
 pub(crate) struct Selected {
     pub service: Name,
@@ -46,7 +46,7 @@ pub(crate) struct Selected {
     pub all_pods: bool,
 }
 
-/// Items by label, and by namespace and label.
+/// An index of items by `(namespace, label key, label value)`. The namespace `None` covers all namespaces.
 struct LabelIndex<'a, T>(HashMap<(Option<&'a str>, &'a str, &'a str), Vec<T>>);
 
 impl<'a, T: Clone> LabelIndex<'a, T> {
@@ -310,7 +310,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// The decoded value of a key of a Secret. Never put it in a note.
+    /// The decoded value of `key` in a Secret. It must never appear in the import report.
     pub fn secret(&self, name: &Name, key: &str) -> Option<String> {
         let body = &self.secrets.get(name)?.body;
         if let Some(text) = body.peek("stringData").and_then(|data| data.peek(key)?.text()) {

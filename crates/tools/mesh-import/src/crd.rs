@@ -101,7 +101,7 @@ impl<'a> Index<'a> {
     }
 }
 
-/// Writes the objects of one entry.
+/// Generates the Kubernetes objects for one config entry.
 struct Writer<'a> {
     entry: &'a ConfigEntry,
     index: &'a Index<'a>,
@@ -172,7 +172,7 @@ impl Writer<'_> {
         self.objects.push(content);
     }
 
-    /// Adds one of Praetor's resources in the entry's namespace.
+    /// Adds a Praetor custom resource in the config entry's namespace.
     fn add_resource(&mut self, kind: &str, name: &str, spec: Json) {
         self.add_object(
             &format!("{CONSUL}/v1alpha1"),

@@ -67,7 +67,7 @@ fn gateway(count: usize) -> String {
     networking("Gateway", "gw", json!({ "selector": { "istio": "edge" }, "servers": list(count, server) }))
 }
 
-/// The Service and Deployment `NAMESPACE/sI`, with an account of that name.
+/// Manifests of a Service and a Deployment named `{namespace}/s{i}`, with a service account of the same name.
 fn workload(namespace: &str, i: usize, app: &str) -> String {
     let (name, labels) = (format!("{namespace}/s{i}"), json!({ "app": app }));
     let pod = json!({ "metadata": { "labels": labels }, "spec": { "serviceAccountName": format!("s{i}") } });
@@ -75,7 +75,7 @@ fn workload(namespace: &str, i: usize, app: &str) -> String {
         + &object("apps/v1", "Deployment", &name, json!({ "template": pod }))
 }
 
-/// Services in namespaces of their own, each with a policy for one source.
+/// Manifests of `count` services, each in its own namespace and with an AuthorizationPolicy for one source.
 fn mesh(count: usize, action: &str, source: impl Fn(usize) -> Json) -> String {
     repeat(count, |i| {
         let (namespace, app) = (format!("team-{i}-x"), format!("s{i}"));
@@ -94,7 +94,7 @@ fn nodes(count: usize, more: &Json) -> String {
     })
 }
 
-/// A virtual router, and the virtual services `vI` in front of it.
+/// Manifests of a virtual router and of the virtual services `v0`, `v1`, ... that use it.
 fn router(routes: usize, services: usize) -> String {
     let action = json!({ "weightedTargets": [{ "virtualNodeRef": { "name": "s0" }, "weight": 1 }] });
     let routes = list(

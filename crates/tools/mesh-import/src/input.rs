@@ -31,11 +31,11 @@ const AWS_KINDS: [(&str, &str); 7] = [
 pub struct InputFile {
     /// The file name for messages.
     pub name: String,
-    /// YAML or JSON, in UTF-8 or UTF-16.
+    /// The file's content: YAML or JSON, in UTF-8 or UTF-16.
     pub bytes: Vec<u8>,
 }
 
-/// Why nothing was converted.
+/// An input error that aborts the whole import.
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
     /// A file is not YAML or JSON, or exceeds a limit.
@@ -61,7 +61,7 @@ pub enum InputError {
         /// The object or file that consumed the most.
         largest: String,
     },
-    /// A value was given for a name that no template uses.
+    /// The user supplied a parameter that no CloudFormation template uses.
     #[error("no CloudFormation template in the input has a use for the parameter {0:?}")]
     UnusedParameter(String),
     /// The input contains no objects.
@@ -78,7 +78,7 @@ impl From<Exceeded> for InputError {
     }
 }
 
-/// The objects of all files by group, kind, namespace and name, with notes on what was skipped.
+/// Parses all files into objects sorted by group, kind, namespace and name, with notes on what was skipped.
 pub(crate) fn read(
     files: &[InputFile],
     source: Source,
@@ -200,7 +200,7 @@ impl Found<'_> {
                 let group = version.split_once('/').map_or("", |(group, _)| group);
                 let name =
                     or(text(&node, &["metadata", "name"]), &text(&node, &["metadata", "generateName"]));
-                // istioctl accepts this kind without a name.
+                // istioctl accepts an IstioOperator without a name.
                 let name = or(name, if kind == "IstioOperator" { "istio" } else { "" });
                 if version.is_empty()
                     || kind.is_empty()

@@ -81,7 +81,7 @@ pub struct Options {
 
 /// A valid config entry, without server-side defaults.
 pub struct Imported {
-    /// The entry.
+    /// The generated config entry.
     pub entry: ConfigEntry,
     /// The entry's source objects, each as `KIND/NAME`.
     pub origins: Vec<String>,
@@ -91,7 +91,7 @@ pub struct Imported {
 pub struct Import {
     /// The entries in dependency order.
     pub entries: Vec<Imported>,
-    /// The report, sorted.
+    /// The lines of the import report, sorted.
     pub notes: Vec<Note>,
     source: Source,
     /// A port of each Kubernetes Service in the input.
@@ -99,7 +99,7 @@ pub struct Import {
 }
 
 impl Import {
-    /// Whether nothing was lost and nothing differs.
+    /// Whether the report lists no lost settings and no differences in behaviour.
     pub fn is_equivalent(&self) -> bool {
         self.notes.iter().all(|note| note.level > Level::Differs)
     }
@@ -122,12 +122,12 @@ pub(crate) struct Context<'a> {
     pub options: &'a Options,
     pub cluster: &'a Cluster<'a>,
     pub entries: EntrySet<'a>,
-    /// Lines of the report that concern no object.
+    /// General report lines, which are not tied to an input object.
     pub notes: Vec<Note>,
 }
 
 impl<'a> Context<'a> {
-    /// The objects of a kind, by namespace and name.
+    /// The input objects of one API group and kind, sorted by namespace and name.
     pub fn objects(&self, group: &str, kind: &str) -> &'a [Object] {
         let start = self.objects.partition_point(|o| (o.group.as_str(), o.kind.as_str()) < (group, kind));
         let rest = &self.objects[start..];

@@ -169,7 +169,7 @@ fn overlay(old: &mut Json, new: Json) {
     }
 }
 
-/// The peer, sameness group, partition and namespace, and name of a source.
+/// The key of an intention source: `(peer, sameness group, tenancy, name)`.
 type Caller = (Str, Str, Tenancy, Str);
 
 fn by_caller<'a>(sources: &'a [IntentionSource], owner: &Tenancy) -> BTreeMap<Caller, &'a IntentionSource> {

@@ -11,7 +11,7 @@ use types::{
 /// A namespaced name. Each Kubernetes namespace maps to the Consul namespace of the same name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct Name {
-    /// Never empty.
+    /// The namespace, which is never empty.
     pub namespace: Str,
     pub name: Str,
 }

@@ -39,7 +39,7 @@ pub(crate) struct Object {
     pub name: String,
     /// The parent names of an AWS CLI object: the mesh, then the router or gateway of a route.
     pub scope: [String; 2],
-    /// `FILE:LINE`.
+    /// Where the object is defined, as `FILE:LINE`.
     pub location: String,
     pub body: Node,
     /// The object's notes, each as level, field and text.
@@ -77,12 +77,12 @@ impl Object {
         self.budget.spend(cost)
     }
 
-    /// Charges the work of `count` times `steps`.
+    /// Charges `count * steps` work steps to the import's budget. Returns false if the budget is exhausted.
     pub fn work(&self, count: usize, steps: usize) -> bool {
         self.spend(Cost::work(count, steps))
     }
 
-    /// Charges the memory of `count` items of `bytes` each.
+    /// Charges `count * bytes` of memory to the import's budget. Returns false if the budget is exhausted.
     pub fn reserve(&self, count: usize, bytes: usize) -> bool {
         self.spend(Cost::memory(count, bytes))
     }
@@ -121,7 +121,7 @@ impl Object {
         self.body.peek("metadata").and_then(|m| m.peek("creationTimestamp")?.text()).unwrap_or_default()
     }
 
-    /// `KIND/NAME`.
+    /// The object's name in messages, as `KIND/NAME`.
     pub fn title(&self) -> String {
         format!("{}/{}", self.kind, self.name)
     }
@@ -255,7 +255,7 @@ impl<'a> Field<'a> {
         items.iter().enumerate().map(item).collect()
     }
 
-    /// A scalar that `parse` accepts.
+    /// Reads the field as a scalar with `parse`. `expected` describes a valid value in the report.
     pub fn parse<T>(&self, expected: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> Option<T> {
         let text = self.node?.text().filter(|text| self.object.work(1, 1 + text.len() / 8));
         self.mark(Mark::Consumed);
@@ -304,12 +304,12 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// A list of strings.
+    /// Reads the field as a list of strings.
     pub fn strings(&self) -> Vec<&'a str> {
         self.items().iter().filter_map(Self::str).collect()
     }
 
-    /// A map of strings.
+    /// Reads the field as a map of strings.
     pub fn labels(&self) -> Labels<'a> {
         self.members().into_iter().map(|(key, value)| (key, value.str().unwrap_or_default())).collect()
     }

@@ -13,16 +13,16 @@ const FILE_NAME_MAX: usize = 120;
 /// The maximum number of source objects listed in a file's header comment.
 const ORIGINS_MAX: usize = 5;
 
-/// The notation of the output.
+/// The file format of the generated config entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
-    /// For `config write`.
+    /// HCL files, for `config write`.
     Hcl,
     /// Kubernetes custom resources and Gateway API objects, for `kubectl apply`.
     Crd,
 }
 
-/// One entry as text.
+/// The output file for one config entry.
 pub struct OutputFile {
     /// A file name without a directory. Sorting by name puts the entries in dependency order.
     pub name: String,
@@ -112,7 +112,7 @@ fn key(name: &str) -> String {
     if is_word { name.to_owned() } else { quoted(name) }
 }
 
-/// A value on one line, unless that is longer than `room`.
+/// Formats a value on one line; `None` if that line would be longer than `room`.
 fn inline(tree: &Tree, room: usize) -> Option<String> {
     let join = |open: &str, parts: &mut dyn Iterator<Item = Option<String>>, close: &str| {
         let mut out = open.to_owned();

@@ -22,7 +22,7 @@ pub enum Level {
 pub struct Note {
     /// The severity.
     pub level: Level,
-    /// `KIND/NAME`, or empty.
+    /// The input object concerned, as `KIND/NAME`; empty for a general note.
     pub object: String,
     /// The object's namespace.
     pub namespace: String,
@@ -33,7 +33,7 @@ pub struct Note {
 }
 
 impl Note {
-    /// A line about the whole run.
+    /// Creates a note about the import as a whole.
     pub fn general(level: Level, text: impl Into<String>) -> Self {
         let (object, namespace, field) = Default::default();
         Self { level, object, namespace, field, text: text.into() }

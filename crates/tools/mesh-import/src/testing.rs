@@ -54,7 +54,7 @@ fn label(entry: &ConfigEntry) -> String {
 }
 
 impl Import {
-    /// The report without texts and general notes: `lost KIND/NAME FIELD`.
+    /// The report's lines about objects, shortened to the form `lost KIND/NAME FIELD`.
     pub(crate) fn lines(&self) -> Vec<String> {
         let notes = self.notes.iter().filter(|note| note.level != Level::Note);
         notes.map(|note| note.to_string().split(": ").next().unwrap().to_owned()).collect()

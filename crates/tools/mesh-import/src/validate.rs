@@ -16,7 +16,7 @@ use types::{
     },
 };
 
-/// The status of routes whose destination could not be converted.
+/// The HTTP status returned by routes whose destination could not be converted.
 pub(crate) const UNAVAILABLE: u32 = 503;
 
 pub(crate) fn respond(status: u32) -> RoutePolicy {
@@ -49,7 +49,7 @@ pub(crate) fn stage(entry: &ConfigEntry) -> u8 {
     }
 }
 
-/// The entries that a server would hold.
+/// A simulated server's config entries, against which further writes are validated.
 #[derive(Default)]
 pub(crate) struct State(pub BTreeMap<(Tenancy, EntryKey), ConfigEntry>);
 
@@ -124,7 +124,7 @@ impl State {
     }
 }
 
-/// The entries in an order that a server accepts.
+/// Validates the entries and returns them in an order in which a server accepts the writes.
 pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
     let mut drafts: Vec<Draft<'_>> = set.drafts.into_values().collect();
     drafts.sort_by_key(|draft| stage(&draft.entry));

@@ -28,13 +28,13 @@ pub(crate) struct Profile {
 pub(crate) struct Route<'a> {
     pub(crate) source: &'a Profile,
     pub(crate) dest: &'a Profile,
-    /// Whether ACL objects are read, so that links can be compared.
+    /// Whether the copy reads ACL objects, which is needed to compare links to them.
     pub(crate) acls: bool,
     pub(crate) now_ms: u64,
 }
 
 impl Route<'_> {
-    /// Why a source object must not be written.
+    /// Returns the reason, if any, why a source object must not be written to the destination.
     pub(crate) fn hold(&self, id: &Id, object: &Object) -> Option<Hold> {
         if id.kind == Kind::Token
             && let Some(at) = api::time::parse_rfc3339(object.text("ExpirationTime"))

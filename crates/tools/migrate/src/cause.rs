@@ -1,6 +1,6 @@
 //! Classifies failed requests. The API tells these cases apart only by their text; this is the one module that matches on it.
 
-/// Messages that concern the cluster or the token rather than one request.
+/// Error texts that indicate a problem with the whole cluster or the token rather than with one request.
 const OUTAGES: [&str; 6] = [
     "No cluster leader",
     "No known Consul servers",
@@ -23,7 +23,7 @@ pub(crate) enum Cause<'a> {
     NoWildcardNamespace,
     /// The response is larger than the client accepts.
     ResponseTooLarge,
-    /// Every further write would fail too.
+    /// The cluster or the token is unusable, so every further write would fail too.
     Outage,
 }
 

@@ -49,10 +49,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// `role` names the cluster in messages. No connection is opened yet.
+    /// Creates a client without connecting yet. `role` names the cluster in messages.
     ///
     /// # Errors
-    /// Settings that cannot be used.
+    /// The settings are invalid.
     pub fn new(role: &'static str, settings: Settings, tasks: runtime::Tasks) -> Result<Self, SetupError> {
         let has_token = !settings.token().is_empty();
         Ok(Self { client: Client::new(settings, tasks)?, role, has_token, details: RefCell::default() })
@@ -79,7 +79,7 @@ impl Cluster {
         self.call(Method::GET, path, &params, Vec::new()).await
     }
 
-    /// The body of a response with status 200.
+    /// Decodes the JSON body of a response. Any status other than 200 is an error.
     pub(crate) fn decode<T: DeserializeOwned>(&self, path: &str, answer: &ApiResponse) -> Result<T, Error> {
         if answer.status != 200 {
             return Err(self.error(format!("{path}: {}", refusal(answer))));

@@ -27,7 +27,7 @@ pub(crate) enum Kind {
     Kv,
 }
 
-/// Kinds that are read and planned together.
+/// A set of object kinds that a copy reads and plans together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Group {
     /// Partitions, namespaces and ACL objects, which link to each other.
@@ -213,7 +213,7 @@ pub(crate) struct Object {
     /// The request body of a write. For a KV key, `[flags, base64 value]`.
     pub(crate) body: Value,
     pub(crate) digest: Digest,
-    /// `body` with its lists in the cluster's order, if that differs.
+    /// A copy of `body` with its lists in the order that the cluster returned, if sorting changed that order.
     pub(crate) unsorted: Option<Box<Value>>,
     /// The object's cluster-assigned IDs. There are several only if a cluster has identical binding rules.
     pub(crate) handles: Vec<String>,

@@ -38,7 +38,7 @@ pub(crate) fn routes(kind: Kind) -> (String, String) {
     (one, all)
 }
 
-/// Reads a group, and returns the queries that watch it.
+/// Reads the objects of a group, and returns them with the blocking queries that watch for changes.
 pub(crate) async fn read(
     cluster: &Cluster,
     profile: &Profile,
@@ -166,7 +166,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Tokens come last, so that a link to a policy that was just created is not missed.
+    /// Reads the ACL objects of `scope`. Tokens are read last, so that a token's link to a newly created policy is not missed.
     async fn access(&mut self, scope: &Scope) -> Result<(), Error> {
         for kind in Kind::ACL {
             let (one, all) = routes(kind);
@@ -254,7 +254,7 @@ fn names_params(scope: &Scope) -> Params {
     [scope.params(), vec![("keys", String::new()), ("separator", "/".into())]].concat()
 }
 
-/// A KV operation of a transaction, in a namespace.
+/// Adds the partition and namespace of `scope` to a KV transaction operation.
 pub(crate) fn kv_op(scope: &Scope, mut op: Value) -> Value {
     for (field, name) in [("Partition", &scope.partition), ("Namespace", &scope.namespace)] {
         if !name.is_empty() {

@@ -1,8 +1,8 @@
-//! `-include` and `-exclude`.
+//! Selects the objects to copy according to `-include` and `-exclude`.
 
 use crate::object::{Group, Id, KINDS, Kind};
 
-/// Keys below this prefix describe their own cluster and are never copied.
+/// The KV prefix for migration metadata. Its keys are specific to one cluster and are never copied.
 pub(crate) const OWN_PREFIX: &str = "praetor-migrate/";
 
 /// Which objects a copy covers. The default covers all.
@@ -20,7 +20,7 @@ struct Selector {
 }
 
 impl Selector {
-    /// `KIND` or `KIND:PATTERN`. A group of kinds gives several selectors.
+    /// Parses `KIND` or `KIND:PATTERN`. A name for several kinds yields one selector per kind.
     fn parse(text: &str) -> Result<Vec<Self>, String> {
         let (word, pattern) = text.split_once(':').unwrap_or((text, "*"));
         let kinds = match word.to_lowercase().as_str() {
@@ -95,7 +95,7 @@ impl Selection {
         KINDS.iter().any(|row| row.2 == group && self.covers_kind(row.0))
     }
 
-    /// The KV prefixes whose listings contain every covered key.
+    /// The KV prefixes that must be listed to find every selected key.
     pub(crate) fn prefixes(&self) -> Vec<&str> {
         if self.include.is_empty() {
             return vec![""];

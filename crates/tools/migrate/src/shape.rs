@@ -32,7 +32,7 @@ fn each(row: &mut Value, key: &str, change: impl FnMut(&mut Value)) {
     row.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten().for_each(change);
 }
 
-/// The order of the lists of an ACL object or namespace.
+/// How to order the list fields of an ACL object or namespace.
 #[derive(Clone, Copy, PartialEq)]
 enum Order {
     /// Used for comparisons, because some Consul and Praetor versions reorder these lists.
@@ -143,7 +143,7 @@ fn in_order(kind: Kind, scope: &Scope, mut row: Value, order: Order) -> Option<(
             finish(scope, row, &["ID"], needs)
         }
         Kind::AuthMethod => finish(scope, row, &[], Vec::new()),
-        // A rule has no name, so its content identifies it.
+        // A binding rule has no name, so it is identified by its content.
         Kind::BindingRule => {
             let method = Id::new(Kind::AuthMethod, scope, text(&row, "AuthMethod"));
             let rule = finish(scope, row, &["ID"], vec![method]);
@@ -196,7 +196,7 @@ fn token(scope: &Scope, mut row: Value, order: Order) -> Option<(Id, Object)> {
     let namespace = if scope.namespace.is_empty() { "default" } else { &scope.namespace };
     needs.push(Id::new(Kind::Namespace, &scope.top(), namespace));
     let hidden = text(&row, "SecretID") == HIDDEN;
-    // Without grants, the anonymous token counts as absent.
+    // Treat the anonymous token as absent unless it has been granted permissions.
     if id.name == ANONYMOUS {
         if GRANTS.iter().all(|key| items(&row[key]).is_empty()) {
             return None;
@@ -276,7 +276,7 @@ pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec
     let mut out = Vec::new();
     for service in items(&row["Services"]) {
         let (id, mut service) = (text(service, "ID"), service.clone());
-        // Each cluster assigns its own virtual IPs.
+        // Drop virtual IPs, because each cluster assigns its own.
         if let Some(addresses) = service.get_mut("TaggedAddresses").and_then(Value::as_object_mut) {
             addresses.retain(|tag, _| !tag.starts_with("consul-virtual"));
         }
@@ -302,7 +302,7 @@ pub(crate) struct KvRow {
     flags: u64,
     value: Option<String>,
     session: Option<String>,
-    /// 0 for a key that does not exist.
+    /// The key's `ModifyIndex`; 0 if the key does not exist.
     pub(crate) modify_index: u64,
 }
 

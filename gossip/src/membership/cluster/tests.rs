@@ -8,7 +8,7 @@ const BLUE: ClusterId = ClusterId([1; 16]);
 const GREEN: ClusterId = ClusterId([2; 16]);
 const OTHER: ClusterId = ClusterId([3; 16]);
 
-/// Members by port, on a network without delay or loss.
+/// A simulated network without delay or loss, whose members are keyed by port.
 #[derive(Default)]
 struct Net {
     cores: BTreeMap<u16, Core>,

@@ -15,7 +15,7 @@ pub const REGISTER: &str = "register";
 
 #[derive(Clone, Debug)]
 pub enum Done {
-    /// A write, acknowledged with its index, or with unknown outcome.
+    /// A write. `index` is its log index if it was acknowledged, and `None` if the outcome is unknown.
     Write { name: String, index: Option<u64> },
     /// A read of the register: its modify index and value.
     Read { index: u64, value: String },

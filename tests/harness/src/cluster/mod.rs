@@ -62,7 +62,7 @@ impl Cluster {
     pub fn new(servers: u8, clients: u8) -> Result<Self> {
         let binary = binary()?;
         let dir = tempfile::Builder::new().prefix("cluster-").tempdir()?;
-        // The example: servers on 127.0.0.1-3, clients on 127.0.0.4-5.
+        // The example configuration puts servers on 127.0.0.1-3 and clients on 127.0.0.4-5.
         let names = (1..=servers).map(|n| (format!("server{n}"), n));
         let names = names.chain((1..=clients).map(|n| (format!("client{n}"), n + 3)));
         let names: Vec<_> = names.map(|(name, last)| (name, Ipv4Addr::new(127, 0, 0, last))).collect();

@@ -5,7 +5,7 @@ use anyhow::{Result, bail};
 use rand::Rng;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
-/// HTTP, DNS, LAN gossip, RPC, WAN gossip.
+/// An agent's ports, in the order HTTP, DNS, LAN gossip, RPC, WAN gossip.
 pub type Ports = [u16; 5];
 
 const TRIES: usize = 1000;

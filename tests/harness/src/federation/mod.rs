@@ -30,7 +30,7 @@ const END_LIMIT: Duration = Duration::from_secs(30);
 /// An agent or gateway process, running or not.
 #[derive(Debug)]
 pub struct Process {
-    /// `dc1-s1`, `dc2-gw1`, …
+    /// The process's name, such as `dc1-s1` or `dc2-gw1`.
     pub name: String,
     /// The network namespace.
     pub space: Space,

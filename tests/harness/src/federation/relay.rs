@@ -30,7 +30,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Listens on `at` and connects to `to`, both in `space`.
+    /// Starts relaying connections from `at` to `to`, both in the network namespace `space`.
     ///
     /// # Errors
     /// When it cannot listen.

@@ -157,12 +157,12 @@ impl Net {
         format!("172.30.77.{}", 4 * dc + 1)
     }
 
-    /// Namespace of a datacenter.
+    /// The network namespace of a datacenter.
     pub fn space(&self, dc: u8) -> Space {
         Space(Some(format!("{}-{dc}", self.prefix)))
     }
 
-    /// Namespace of the router.
+    /// The network namespace of the router between the datacenters.
     pub fn router(&self) -> Space {
         Space(Some(format!("{}-r", self.prefix)))
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// One step: a command line, or an HTTP request instead.
+/// One recorded test case: a command line or an HTTP request.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs, reason = "the fields are described in golden/cli/README.md")]
@@ -35,7 +35,7 @@ pub struct Case {
     pub expect: Expect,
 }
 
-/// A request in place of a command.
+/// An HTTP request that a case sends instead of running a command.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs, reason = "plain HTTP words")]
@@ -62,7 +62,7 @@ pub struct Expect {
     pub files: BTreeMap<String, Option<FileExpect>>,
 }
 
-/// A file that must exist.
+/// A file that must exist after a case has run.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs, reason = "the fields are described in golden/cli/README.md")]
@@ -91,7 +91,7 @@ pub fn cases() -> Result<Vec<Case>> {
     lines("cases.jsonl")
 }
 
-/// All known gaps.
+/// Loads the list of cases that are known not to pass.
 pub fn gaps() -> Result<Vec<Gap>> {
     lines("known_gaps.jsonl")
 }

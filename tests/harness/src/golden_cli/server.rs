@@ -1,4 +1,4 @@
-//! A fresh single server for one group.
+//! Starts a fresh single server for each group of CLI cases.
 
 use crate::process::{Child, HttpResponse, call, clean_command, free_ports};
 use anyhow::{Result, bail};
@@ -15,7 +15,7 @@ pub(super) const PORT_NAMES: [&str; 6] = ["http", "dns", "lan", "wan", "rpc", "g
 
 pub(super) struct Server {
     pub(super) dir: TempDir,
-    /// In the order of [`PORT_NAMES`].
+    /// The server's ports, in the order of [`PORT_NAMES`].
     pub(super) ports: [u16; 6],
     /// Kills the process on drop.
     _process: Child,

@@ -1,4 +1,4 @@
-//! Runs the cases of a group.
+//! Runs one group of recorded CLI cases.
 
 use super::{
     case::Case,

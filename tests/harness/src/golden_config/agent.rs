@@ -77,7 +77,7 @@ impl Agent<'_> {
         let answer = self.ask("GET", path);
         (answer.status == 200).then(|| serde_json::from_str(&answer.body).ok()).flatten()
     }
-    /// `/v1/agent/self` with services and checks.
+    /// The response of `/v1/agent/self`, with the agent's services and checks added.
     fn view(&self) -> Option<Value> {
         let mut view = self.get("/v1/agent/self")?;
         for (name, path) in [("Services", "/v1/agent/services"), ("Checks", "/v1/agent/checks")] {

@@ -1,4 +1,4 @@
-//! Cases and known gaps.
+//! Loads the recorded configuration cases and the list of those known to fail.
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Case {
-    /// Name.
+    /// The case's name.
     pub id: String,
     /// Files by name.
     pub files: BTreeMap<String, String>,

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// Differences: every key of `want` must be in `got`; lists and scalars must be equal.
+/// Lists how `got` differs from `want`. Objects in `got` may have extra keys; lists and scalars must be equal.
 pub(super) fn compare(want: &Value, got: &Value, path: &str) -> Vec<String> {
     match (want, got) {
         (Value::Object(want), Value::Object(got)) => want

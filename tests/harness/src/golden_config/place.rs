@@ -18,7 +18,7 @@ pub struct CaseDir {
 }
 
 impl CaseDir {
-    /// Writes the files of a case. `all_text` has the placeholders that need ports.
+    /// Writes the files of a case, and allocates a port for each port placeholder in `all_text`.
     pub fn new(case: &Case, all_text: &str) -> Result<Self> {
         let top = tempfile::Builder::new().prefix("gc-").tempdir()?;
         fs::create_dir(top.path().join("conf"))?;

@@ -12,7 +12,7 @@ use std::{
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Case {
-    /// Name.
+    /// The case's name.
     pub id: String,
     /// The API area that the case belongs to.
     #[serde(default)]
@@ -90,7 +90,7 @@ fn present<'de, D: serde::Deserializer<'de>>(d: D) -> std::result::Result<Option
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Question {
-    /// One name or several.
+    /// The DNS name to query, or a list of names.
     pub(super) name: Value,
     #[serde(rename = "type")]
     pub(super) kind: String,

@@ -108,7 +108,7 @@ fn chunks(input: &mut impl BufRead, body: &mut Vec<u8>) -> Result<()> {
         let from = body.len();
         body.resize(from + size, 0);
         input.read_exact(&mut body[from..])?;
-        // The end of the chunk, or of the trailers.
+        // Consume the line break that ends the chunk or, after the last chunk, the trailers.
         while !line(input)?.is_empty() {}
         if size == 0 {
             return Ok(());

@@ -15,7 +15,7 @@ pub(super) struct Rules<'a> {
     pub(super) unordered: &'a [String],
 }
 
-/// All differences, each with its path below `path`.
+/// Lists the differences between `expected` and `got`, each with its JSON path prefixed by `path`.
 pub(super) fn compare(expected: &Value, got: &Value, path: &str, rules: Rules<'_>) -> Vec<Diff> {
     let odd = || vec![Diff::new(path, Some(expected), Some(got))];
     match (expected, got) {

@@ -21,7 +21,7 @@ pub use replay::{Outcome, replay};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Saved values by name.
+/// Values saved from earlier responses, by variable name.
 type Vars = BTreeMap<String, Value>;
 
 /// One difference: its path, and the expected and actual values. `None` means absent.

@@ -12,11 +12,11 @@ const LIMIT: Duration = Duration::from_secs(15);
 /// An HTTP response. If the request failed, the status is 0 and the body holds the error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpResponse {
-    /// Status.
+    /// The HTTP status code.
     pub status: u16,
     /// Header lines.
     pub head: String,
-    /// Body.
+    /// The response body.
     pub body: String,
 }
 

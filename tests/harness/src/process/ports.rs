@@ -1,4 +1,4 @@
-//! Ports that nothing else uses.
+//! Reserves free ports for tests.
 
 use anyhow::Result;
 use rustix::{
@@ -16,7 +16,7 @@ use std::{
 /// Under `cargo test`, one process holds thousands of these sockets, so the initializer raises the open-file limit from the usual 1,024.
 static RESERVED: LazyLock<Mutex<Vec<OwnedFd>>> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile);
-    // If this fails, a later test reports "Too many open files".
+    // Raising the descriptor limit is best effort; if it fails, a later test reports "Too many open files".
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     Mutex::default()
 });
@@ -26,7 +26,7 @@ pub(crate) fn claim(port: u16) -> bool {
     reserve(port, None)
 }
 
-/// The claim is an abstract socket: like a port, it belongs to the network namespace and ends with the process.
+/// Reserves `port` by binding an abstract Unix socket, which like a port is per network namespace and freed on process exit.
 fn reserve(port: u16, socket: Option<OwnedFd>) -> bool {
     let name = unix::SocketAddr::from_abstract_name(format!("praetor-test-port-{port}"));
     let Ok(claim) = name.and_then(|name| unix::UnixDatagram::bind_addr(&name)) else { return false };

@@ -40,7 +40,7 @@ pub const INDEX_FIELDS: [&str; 2] = ["CreateIndex", "ModifyIndex"];
 /// The response to a `GET`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Said {
-    /// Status.
+    /// The HTTP status code.
     pub status: u16,
     /// The JSON body, or the text of any other body.
     pub body: Value,

@@ -141,7 +141,7 @@ fn the_wildcard_lists_all_namespaces_of_a_partition() -> Result<()> {
         ensure!(ask(client, method, path, "", MANAGEMENT).status == 400, "{method} {path}");
     }
 
-    // Tokens are listed where the caller has `acl:read`.
+    // The listing includes tokens only from the namespaces in which the caller has `acl:read`.
     let (_, reader) = token(server, "reader", r#"acl = "read" namespace "shop" { acl = "read" }"#)?;
     add("bank")?;
     let listed = get(client, "/v1/acl/tokens?servicename=web&ns=*", &reader)?;
@@ -192,7 +192,7 @@ fn an_api_gateway_lists_its_own_routes_and_no_keys() -> Result<()> {
         let seen = get(server, &format!("/v1/config/{kind}"), &edge)?;
         ensure!(seen[0]["Name"] == "edge" && seen[1].is_null(), "{seen}");
         ensure!(get(server, &format!("/v1/config/{kind}"), &reader)? == json!([]), "{kind}");
-        // As in Consul, a read by name needs mesh:read.
+        // As in Consul, reading one of these config entries by name requires `mesh:read`.
         let denied = ask(server, "GET", &format!("/v1/config/{kind}/edge"), "", &edge);
         ensure!(denied.status == 403 && denied.body.contains("mesh:read"), "{denied:?}");
     }

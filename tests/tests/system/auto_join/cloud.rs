@@ -12,7 +12,7 @@ use std::{
 pub(super) fn serve(listener: &TcpListener, done: &AtomicBool) {
     let mut ec2_lookups = 0;
     for stream in listener.incoming().flatten().take_while(|_| !done.load(Ordering::SeqCst)) {
-        // An agent may be stopped in the middle of a request.
+        // Ignore errors, because an agent may be stopped in the middle of a request.
         let _ = exchange(&stream, &mut ec2_lookups);
     }
 }
@@ -31,7 +31,7 @@ fn exchange(mut stream: &TcpStream, ec2_lookups: &mut u32) -> io::Result<()> {
     )
 }
 
-/// The response to a request, whose head is in lower case. `None` refuses it.
+/// The mock's response to `request`, whose head has been lower-cased. `None` rejects the request.
 fn respond(request: &str, ec2_lookups: &mut u32) -> Option<String> {
     let path = request.split([' ', '?']).nth(1)?;
     let has = |text: &str| request.contains(text);
@@ -53,7 +53,7 @@ fn respond(request: &str, ec2_lookups: &mut u32) -> Option<String> {
             && has(&format!("x-amz-security-token: {SECRET}\r")) =>
         {
             *ec2_lookups += u32::from(!second);
-            // The first lookup misses the server, so the agent has to repeat it.
+            // Hide the page with the server from the first EC2 lookup, so that the agent has to retry.
             let next = next.filter(|_| *ec2_lookups > 1).unwrap_or_default();
             return Some(format!(
                 "<DescribeInstancesResponse><reservationSet><item><instancesSet><item><privateIpAddress>{ip}</privateIpAddress>\

@@ -1,4 +1,4 @@
-//! One server with a few services.
+//! A single server with a few services, for the tests of third-party clients.
 
 use anyhow::{Result, ensure};
 use harness::process::{Child, HttpResponse, binary, call, clean_command, free_ports};

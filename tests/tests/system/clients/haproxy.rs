@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-/// Answers every request with its own name.
+/// An HTTP backend that responds to every request with its own name.
 struct Backend {
     addr: SocketAddr,
     stop: Arc<AtomicBool>,

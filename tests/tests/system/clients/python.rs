@@ -1,4 +1,4 @@
-//! py-consul.
+//! Tests with the Python client library py-consul.
 
 use super::agent::{Agent, WAIT_TIMEOUT};
 use anyhow::{Context, Result, ensure};

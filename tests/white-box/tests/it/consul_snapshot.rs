@@ -12,7 +12,7 @@ const BEFORE: &str = "e0000000-0000-4000-8000-00000000000e";
 const MANAGEMENT: &str = "11111111-2222-4333-8444-000000000001";
 const BAKER: &str = "11111111-2222-4333-8444-000000000002";
 
-/// Checks that a response has everything that Consul's had, except hashes. Times are compared in milliseconds.
+/// Checks that our response contains everything in Consul's, except hashes. Times are compared to the millisecond.
 fn compare(path: &str, consul: &Value, ours: &Value) -> Result<()> {
     let time = |value: &Value| api::time::parse_rfc3339(value.as_str()?);
     match consul {

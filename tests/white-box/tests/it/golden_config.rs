@@ -43,7 +43,7 @@ fn verdict(case: &Case, place: &CaseDir) -> Result<(i32, String)> {
         Ok(s) => s,
         Err(e) => return Ok((1, e.to_string())),
     };
-    // The cases were recorded on a host with one private IPv4 address. A container bridge would add another.
+    // Keep only one non-loopback IPv4 address, as on the host that recorded the cases. A container bridge would add another.
     let (mut env, mut seen) = (load::env(None), false);
     env.interfaces.retain(|a| a.loopback || !a.ip.is_ipv4() || (a.up && !std::mem::replace(&mut seen, true)));
     Ok(match config::build(&sources, &env) {

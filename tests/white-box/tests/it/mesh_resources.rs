@@ -234,7 +234,7 @@ pub(crate) fn world_of(case: &Value) -> Result<(World, &'static str)> {
     for entry in case["entries"].as_array().into_iter().flatten() {
         ensure!(world.write(entry)?, "{entry} is refused");
     }
-    // Entries that an earlier release accepted.
+    // `stored` lists config entries that an earlier release accepted and validation now rejects; apply them directly.
     for entry in case["stored"].as_array().into_iter().flatten() {
         ensure!(entries::read(entry).is_err(), "{entry} is still accepted");
         let done = world.apply(
@@ -353,7 +353,7 @@ fn recorded_configurations() -> Result<()> {
     Ok(())
 }
 
-/// The keys of the resources that a plan refers to.
+/// Collects the keys of the resources that a built-in proxy configuration (`plan`) refers to.
 fn references(plan: &Value, out: &mut BTreeSet<String>) {
     let Some(fields) = plan.as_object() else {
         return plan.as_array().into_iter().flatten().for_each(|item| references(item, out));
@@ -431,7 +431,7 @@ fn envoy_accepts_recorded_configurations() -> Result<()> {
         let resources = made(&case)?;
         let all = |kind: Kind| resources.of_kind(kind).map(move |(_, r)| r.to_json(kind));
         let clusters: Vec<Value> = all(Kind::Cluster).chain([cluster("agent"), cluster("sds")]).collect();
-        // Envoy loads a route table only as part of a listener.
+        // Wrap each route configuration in a listener, because Envoy loads routes only as part of one.
         let tables = all(Kind::Route).zip(1..).map(|(routes, port)| {
             let kind = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
             let manager = json!({ "name": "http", "typed_config": { "@type": kind, "stat_prefix": "routes", "route_config": routes } });

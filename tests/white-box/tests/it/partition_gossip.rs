@@ -64,7 +64,7 @@ fn wait_members(node: &Node, query: &str, clients: &[&str]) -> Result<()> {
         .with_context(|| format!("{} lists {:?}, not {wanted:?}\n{}", node.name, names(), node.log()))
 }
 
-/// Waits for the status of a node's gossip check, `""` if it has none, and returns the check.
+/// Waits until a node's gossip health check has `status` (`""` for no check), and returns the check.
 fn wait_health(server: &Node, partition: &str, node: &str, status: &str) -> Result<Value> {
     let check = || {
         let checks = server.get(&format!("/v1/health/node/{node}?partition={partition}"))?;
@@ -145,7 +145,7 @@ fn refuse_impostors(rt: &Runtime, cluster: &Cluster) -> Result<()> {
         in_a("db", &[("role", "node"), ("ap", "b")])?,
         in_a("plain", &[("role", "node")])?,
     ];
-    // An honest client may have the name of a node in another partition, even the leader's.
+    // A legitimate client agent may share its name with a node in another partition, even with the leader.
     members.push(in_a(&server.name, &[("role", "node"), ("ap", "a")])?);
     wait_health(server, "a", &server.name, "passing")?;
     wait_members(server, "", &["a/web", &format!("a/{}", server.name), "b/db"])?;

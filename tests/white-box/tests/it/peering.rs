@@ -76,7 +76,7 @@ fn wait_imported(cluster: &Cluster, peer: &str, service: &str, statuses: &[&str]
     cluster.wait_everywhere(&format!("{path} is {statuses:?}"), &path, has_statuses).map(drop)
 }
 
-/// Changes a check on each side, and waits until the other side has it.
+/// Sets a health check to `status` in each cluster, and waits until the peer has imported the change.
 fn changes_arrive(east: &Cluster, west: &Cluster, status: &str) -> Result<()> {
     register(east, "web", status)?;
     register(west, "db", status)?;
@@ -116,7 +116,7 @@ fn a_peering_survives_new_tokens_cas_and_leaders_and_is_deleted() -> Result<()> 
     establish(&west, &generate_token(&east, "west")?)?;
     changes_arrive(&east, &west, "warning")?;
 
-    // The dialer learns the new root, with which it verifies the next leader.
+    // Rotate the acceptor's CA. The dialer must learn the new root in order to verify the acceptor's next leader.
     let ca = json!({"Provider": "consul", "Config": {"PrivateKeyType": "ec", "PrivateKeyBits": 384}});
     send(&east, "PUT", "/v1/connect/ca/configuration", &ca)?;
     let two = |peering: &Value| peering["PeerCAPems"].as_array().is_some_and(|roots| roots.len() == 2);

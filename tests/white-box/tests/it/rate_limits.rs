@@ -60,7 +60,7 @@ fn a_noisy_client_is_refused_and_others_are_served() -> Result<()> {
     let lookup = || query_dns(server.dns(), "consul.service.consul").unwrap_or_default().len();
     wait_for("DNS", || (lookup() == 1).then_some(()))?;
 
-    // One request in 100 s, so that no bucket refills during the test.
+    // Limit the rate to one request per 100 s, so that no token bucket refills during the test.
     let file = cluster.dir().join("limit.hcl");
     let hcl = "kind = \"control-plane-request-limit\"\nname = \"global\"\nmode = \"enforcing\"\n";
     std::fs::write(&file, format!("{hcl}tokens {{ read_rate = 0.01 }}\ndns {{ read_rate = 0.01 }}"))?;

@@ -125,7 +125,7 @@ impl xds::Agent for SlowAgent {
     }
 }
 
-/// A server for the sidecar `web-proxy`, whose upstream has two instances.
+/// An xDS server for the sidecar `web-proxy`, whose upstream has two instances.
 fn server(delays: Vec<u64>, tasks: &Tasks) -> Xds {
     let (world, _) = world_of(&json!({})).expect("a catalog");
     let agent = Arc::new(SlowAgent { world, delays, operations: AtomicUsize::new(0) });

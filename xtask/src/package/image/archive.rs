@@ -22,7 +22,7 @@ pub(super) struct Archive<'a> {
     images: Vec<Image>,
 }
 
-/// The descriptors of one architecture.
+/// The OCI descriptors of one architecture's image configuration and layers.
 struct Image {
     architecture: &'static str,
     config: Value,
@@ -136,7 +136,7 @@ fn configuration(layers: &[(&str, Value)], architecture: &str, created: &str) ->
         "os": "linux",
         "created": created,
         "config": {
-            // Numeric, so that the kubelet can verify runAsNonRoot.
+            // Use numeric IDs, so that the kubelet can verify `runAsNonRoot`.
             "User": format!("{}:{}", USER.0, USER.1),
             "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],
             "Entrypoint": ["docker-entrypoint.sh"],

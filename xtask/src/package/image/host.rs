@@ -24,7 +24,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("jq", "jq"),
     ("libc-bin", "getent"),
     ("sed", "sed"),
-    // For `kubectl cp`.
+    // `kubectl cp` needs tar in the container.
     ("tar", "tar"),
 ];
 
@@ -51,7 +51,7 @@ impl Root {
         path.read_link().ok().filter(|target| target.is_absolute()).map_or(path, |target| within(&target))
     }
 
-    /// Searches directories with and without `/usr`.
+    /// Finds the file `name` in `directories`, each tried under both `/usr` and `/`.
     fn locate(&self, directories: &[&str], name: &str) -> Option<PathBuf> {
         let mut candidates = ["/usr", "/"]
             .iter()
@@ -66,11 +66,11 @@ impl Root {
     }
 }
 
-/// The tools of a system.
+/// The programs that the image copies from a Debian or Ubuntu root file system.
 pub(super) struct Tools {
     root: Root,
     library_directory: String,
-    /// Programs and extensions of iptables.
+    /// The paths of the programs and of the iptables extensions.
     files: Vec<PathBuf>,
 }
 
@@ -93,7 +93,7 @@ impl Tools {
         Ok(Self { root, library_directory: format!("lib/{architecture}-linux-gnu"), files })
     }
 
-    /// The loader and the libraries in the output of `readelf`. `ldd` would work only for the host's architecture.
+    /// Resolves the dynamic loader and libraries listed in `readelf` output. `ldd` would work only for the host's architecture.
     fn libraries(&self, facts: &str) -> Result<Vec<PathBuf>> {
         let loader = facts
             .split_once("program interpreter: ")
@@ -204,7 +204,7 @@ fn describe_packages(root: &Root, tree: &Tree, files: &BTreeSet<PathBuf>) -> Res
         let copyright = format!("usr/share/doc/{name}/copyright");
         tree.copy(&copyright, 0o644, &root.find(&copyright))?;
     }
-    // The copyright files refer to these texts.
+    // Include the common license texts, which Debian's copyright files refer to.
     for name in entries(&root.find("usr/share/common-licenses"))? {
         let path = format!("usr/share/common-licenses/{name}");
         tree.copy(&path, 0o644, &root.find(&path))?;

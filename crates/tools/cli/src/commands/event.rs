@@ -1,4 +1,4 @@
-//! `event`.
+//! `event`: fires a user event.
 
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::flags::{Flag, Kind, Parsed};

@@ -41,7 +41,7 @@ pub(super) static COMMAND: Command = Command {
     run,
 };
 
-/// Name of the event that agents listen to.
+/// Name of the user event that announces a remote execution job to agents.
 const EVENT: &str = "_rexec";
 const TTL: Duration = Duration::from_secs(15);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,7 +58,7 @@ struct Job {
     args: Vec<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     script: String,
-    /// Nanoseconds.
+    /// The job's wait time, in nanoseconds.
     wait: i64,
 }
 
@@ -116,7 +116,7 @@ fn parse_options(session: &mut Context<'_, '_>) -> Result<Options, Failure> {
 /// The API client and session of one run.
 struct Remote<'a> {
     link: &'a Client,
-    /// `<prefix>/<session>/`.
+    /// The job's KV prefix: `<prefix>/<session>/`.
     base: String,
     session: String,
 }

@@ -11,7 +11,6 @@ pub(crate) fn top_help(program: &str) -> String {
 }
 
 impl Entry {
-    /// The help of this command or group.
     pub(crate) fn help(&self, program: &str) -> String {
         let description = indented(&self.description());
         let mut out = format!("Usage: {program} {} {}\n\n{description}", self.path(), self.usage());

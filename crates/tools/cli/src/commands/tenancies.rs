@@ -289,7 +289,7 @@ fn required(session: &Context<'_, '_>) -> Result<String, Failure> {
     }
 }
 
-/// The only argument.
+/// Returns the single positional argument. `what` names it in the error message.
 fn argument(session: &Context<'_, '_>, what: &str) -> Result<String, Failure> {
     match session.flags.args.as_slice() {
         [one] if !one.is_empty() => Ok(one.clone()),

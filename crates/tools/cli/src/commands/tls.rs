@@ -144,7 +144,7 @@ fn create_cert(session: &mut Context<'_, '_>) -> Outcome {
     let lacks_node = role == Role::Server && node.is_empty() && !spec.dns_names.iter().any(covers_nodes);
     save(session, &issued, &cert_file, &key_file)?;
     if lacks_node {
-        // Scripts read the file names from the standard output.
+        // Print this hint to stderr, because scripts parse the file names from stdout.
         session
             .io
             .warn("==> For federation through mesh gateways, create it with -node=<node name> instead.");
@@ -193,7 +193,7 @@ pub(super) fn serial() -> Result<u128, Failure> {
     Ok(u128::from_be_bytes(bytes))
 }
 
-/// Unix seconds.
+/// The current Unix time in seconds.
 pub(super) fn now() -> i64 {
     i64::try_from(SystemClock.unix_ms() / 1000).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! Converts recorded and constructed states, and loads the results as a server does.
+//! Converts recorded and synthetic Consul snapshots, and loads the results as a server does.
 
 mod bounds;
 mod constructed;
@@ -70,7 +70,7 @@ fn pack(value: &Value) -> Vec<u8> {
     }
 }
 
-/// A state with these records, by type number.
+/// Encodes a Consul snapshot state from `(record type number, record)` pairs.
 fn state(records: &[(u8, Value)]) -> Vec<u8> {
     let mut out = b"\x81\xa9LastIndex\x05".to_vec();
     for (number, record) in records {

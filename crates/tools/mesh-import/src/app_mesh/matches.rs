@@ -1,4 +1,4 @@
-//! The conditions of routes and gateway routes.
+//! Converts the match conditions of App Mesh routes and gateway routes.
 
 use crate::object::Field;
 use types::entry::{HeaderMatch, QueryMatch, RouteHttpMatch};
@@ -89,7 +89,7 @@ pub(super) fn range_regex(low: i64, high: i64) -> String {
     signs.join("|")
 }
 
-/// Covers the range with blocks of the form `12[3-7][0-9]{2}`.
+/// Builds a regex for the integers `low..=high` from alternatives such as `12[3-7][0-9]{2}`.
 fn unsigned(low: u64, high: u64) -> String {
     let (mut next, end, mut blocks) = (u128::from(low), u128::from(high) + 1, Vec::new());
     while next < end {

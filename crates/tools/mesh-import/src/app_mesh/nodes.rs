@@ -23,7 +23,7 @@ pub(super) struct Node<'a> {
     pub service: Name,
     /// The node's subset. Empty if the node represents its whole service.
     pub subset: Str,
-    /// The service's protocol; empty without a listener.
+    /// The service's protocol; empty if the virtual node has no listener.
     pub protocol: Str,
     pub port: Option<u32>,
     pub outlier_detection: Option<OutlierDetection>,
@@ -35,7 +35,7 @@ pub(super) struct Nodes<'a> {
     pub directory: Directory<'a>,
     /// In the same order as `Directory::objects`.
     pub all: Vec<Node<'a>>,
-    /// The nodes of each service.
+    /// Indexes of the virtual nodes that belong to each service.
     pub by_service: BTreeMap<Name, Vec<usize>>,
 }
 

@@ -44,7 +44,7 @@ impl<'a> Directory<'a> {
             .find_map(|mesh| self.by_aws_name.get(&(mesh.to_owned(), name.to_owned())).copied())
     }
 
-    /// The Kubernetes objects of a namespace.
+    /// Indexes of the Kubernetes objects in `namespace`.
     pub fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = usize> {
         self.by_id
             .range(Name::new(namespace, "")..)
@@ -107,7 +107,7 @@ pub(super) fn host_service(cx: &Context<'_>, host: &str, namespace: &str) -> (Na
 #[derive(Default)]
 pub(super) struct ServiceNames {
     taken: HashSet<Name>,
-    /// The last suffix tried for each name.
+    /// The last numeric suffix tried for each service name to make it unique.
     suffixes: HashMap<Name, usize>,
 }
 
@@ -144,7 +144,7 @@ impl ServiceNames {
 
 pub(super) struct Selector<'a> {
     labels: Labels<'a>,
-    /// Key, operator and values.
+    /// The selector's `matchExpressions`, as `(key, operator, values)`.
     expressions: Vec<(&'a str, &'a str, Vec<&'a str>)>,
     is_understood: bool,
 }

@@ -22,7 +22,7 @@ pub(super) struct Route<'a> {
     pub field: Field<'a>,
     pub is_tcp: bool,
     pub conditions: RouteHttpMatch,
-    /// Timeouts and retries, without a service.
+    /// The route's timeout and retry settings. The destination service is left unset.
     pub policy: RouteDestination,
     /// The index and weight of each target node. Empty if no target could be resolved.
     pub targets: Vec<(usize, u32)>,

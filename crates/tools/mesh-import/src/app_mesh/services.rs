@@ -1,4 +1,4 @@
-//! Virtual services as routers, splitters and redirects, and backends as intentions.
+//! Converts virtual services to routers, splitters and redirects, and virtual node backends to intentions.
 
 use super::{
     ALLOWED_BYTES, Allowed, GROUP, matches,
@@ -304,7 +304,7 @@ fn router<'a>(
     }
 }
 
-/// Allows each node to call its backends.
+/// Records in `allowed` that each virtual node may call its backends.
 pub(super) fn backends<'a>(
     cx: &mut Context<'a>,
     nodes: &Nodes<'a>,

@@ -23,7 +23,7 @@ fn object(kind: &str, name: &str, spec: &str) -> String {
     )
 }
 
-/// A node with a Kubernetes name, and more fields for its listener and its spec.
+/// A VirtualNode with a Kubernetes DNS hostname. `listener` and `spec` are extra YAML fields for those sections.
 fn node(name: &str, protocol: &str, listener: &str, spec: &str) -> String {
     let discovery = format!("serviceDiscovery: {{dns: {{hostname: {name}.default.svc.cluster.local}}}}");
     let listeners = format!("listeners: [{{portMapping: {{port: 80, protocol: {protocol}}}, {listener}}}]");

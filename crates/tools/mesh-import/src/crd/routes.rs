@@ -1,4 +1,4 @@
-//! An `http-route` as HTTPRoutes and their filters.
+//! Converts an `http-route` entry to HTTPRoutes and their filter objects.
 
 use super::{CONSUL, GATEWAY_API, Writer, compact, object_name, spec};
 use crate::{

@@ -28,7 +28,7 @@ fn selects(selector: &Field<'_>, labels: &Labels<'_>) -> bool {
 }
 
 impl<'a> Routes<'_, '_, 'a> {
-    /// Adds the API gateway of a Gateway, and returns its position.
+    /// Converts a Gateway to an API gateway, and returns its index in the list of gateways.
     pub(super) fn gateway(&mut self, object: &'a Object) -> Option<usize> {
         let spec = object.spec();
         let class = spec.get("gatewayClassName").text();

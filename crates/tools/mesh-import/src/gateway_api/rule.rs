@@ -34,7 +34,7 @@ pub(crate) fn precedence(route: &Route<'_>) -> Specificity {
     Reverse(Precedence::of_gateway_api("", &m))
 }
 
-/// The name, exact value and regular expression of each item.
+/// Reads a list of header or query parameter matches as `(name, exact value, regex)`.
 fn named_values(list: &Field<'_>) -> Vec<(Str, Str, Str)> {
     let named = |item: &Field<'_>| {
         let (name, value) = (item.get("name").text(), item.get("value").text());

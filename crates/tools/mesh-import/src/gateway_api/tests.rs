@@ -9,7 +9,7 @@ fn object(kind: &str, metadata: &str, spec: &str) -> String {
     document("gateway.networking.k8s.io/v1", kind, metadata, spec)
 }
 
-/// Imports a Gateway with one HTTP listener, which has these further fields, and other objects.
+/// Imports `others` and a Gateway with one HTTP listener. `listener` holds extra YAML fields for that listener.
 fn import(listener: &str, others: &[&str]) -> Import {
     let spec =
         format!("gatewayClassName: istio, listeners: [{{name: web, port: 80, protocol: HTTP, {listener}}}]");

@@ -52,7 +52,7 @@ pub(super) fn documents(text: &str, copied: &mut usize, budget: &Budget) -> Resu
     Ok(out)
 }
 
-/// A node with its size and its height.
+/// A parsed node with its size in bytes and the height of its subtree.
 #[derive(Clone)]
 struct Measured {
     node: Node,
@@ -63,7 +63,7 @@ struct Measured {
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     lookahead: Lookahead<'a>,
-    /// The byte at which the last event starts.
+    /// The byte offset at which the latest parser event starts.
     offset: Option<usize>,
     lines_before: usize,
     anchors: HashMap<usize, Measured>,
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next value, or `None` at the end of its parent.
+    /// Parses the next value. Returns `None` at the end of the enclosing list or map.
     fn value(&mut self, depth: usize) -> Result<Option<Measured>, Error> {
         let (event, line) = self.next()?;
         let too_deep = || Err((line, format!("nested deeper than {DEPTH_MAX} levels")));
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The notation of the list or map that an event starts.
+/// The YAML style (block or flow) of the list or map that `event` starts.
 fn style(event: &Event<'_>) -> Option<Style> {
     let (Event::SequenceStart(notation, ..) | Event::MappingStart(notation, ..)) = event else { return None };
     Some(match (notation, matches!(event, Event::SequenceStart(..))) {

@@ -1,4 +1,4 @@
-//! An external authorizer of the mesh configuration, as `builtin/ext-authz`.
+//! Converts an external authorizer in Istio's mesh configuration to the `builtin/ext-authz` extension.
 
 use crate::{cluster::Cluster, names::Name};
 use serde_json::{Value as Json, json};

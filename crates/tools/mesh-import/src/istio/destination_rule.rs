@@ -1,4 +1,4 @@
-//! DestinationRule: subsets and traffic policy, as a service's resolver.
+//! Converts the subsets and traffic policy of a DestinationRule to a `service-resolver`.
 
 use super::{Converter, NETWORKING, decimal, exported_to, superseded};
 use crate::{

@@ -1,4 +1,4 @@
-//! Gateways and their listeners, in the form that Istio and the Gateway API share.
+//! The intermediate representation of gateways and listeners, shared by the Istio and Gateway API converters.
 
 use super::{Converter, gateway_order::Order, numbered, slug};
 use crate::{
@@ -216,7 +216,7 @@ impl<'a> Gateway<'a> {
             };
         }
         let is_egress = |labels: &Labels<'_>| labels.values().any(|value| value.contains("egress"));
-        // Only the Gateway API's controller sets `gateway-name`.
+        // Only the Gateway API's controller sets the `gateway-name` label, so a gateway without it cannot match a selector on it.
         let contradicts = |(key, value): (&&str, &&str)| {
             self.labels.get(key).map_or_else(|| key.ends_with("/gateway-name"), |own| own != value)
         };
@@ -233,7 +233,7 @@ impl<'a> Gateway<'a> {
         } else if selector.iter().all(is_known) && (self.has_pods || namespace.is_none()) {
             Coverage::All
         } else {
-            // An Istio Gateway selects pods in all namespaces.
+            // The gateway's pods may have other labels or live elsewhere: an Istio Gateway selects pods in all namespaces.
             Coverage::Unknown
         }
     }

@@ -85,7 +85,7 @@ fn is_catch_all(route: &Route<'_>) -> bool {
         && (!route.action.blocks() || route.field.get("match").is_converted())
 }
 
-/// `earlier`, narrowed to the requests that `later` also matches.
+/// Returns the route `earlier`, narrowed to the requests that `later` also matches.
 fn overlap<'a>(earlier: &Route<'a>, later: &Route<'a>) -> Option<Route<'a>> {
     let mut out = Route { http: intersection(&earlier.http, &later.http)?, ..earlier.clone() };
     let (before, after) = (path_of(&earlier.http), path_of(&out.http));
@@ -203,7 +203,7 @@ impl Order {
 }
 
 impl Converter<'_, '_> {
-    /// Gives priorities to the rules of the gateways that need them.
+    /// Converts match ranks to explicit rule priorities, for the routes of gateways marked `needs_priorities`.
     pub(super) fn write_priorities(&mut self) {
         for index in 0..self.gateways.len() {
             self.close_nested_patterns(index);

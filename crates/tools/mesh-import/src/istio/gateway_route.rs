@@ -1,4 +1,4 @@
-//! Routes at gateways, as `http-route` and `tcp-route` entries.
+//! Converts the routes attached to gateways to `http-route` and `tcp-route` entries.
 
 use super::{
     Converter,
@@ -31,7 +31,7 @@ struct Draft {
     gateways: BTreeSet<usize>,
 }
 
-/// The routes that an object has on a listener.
+/// The routes that one input object attaches to one gateway listener.
 pub(crate) struct Binding<'a> {
     gateway: usize,
     /// The listener index. `None` means all listeners of the gateway, and is used only if they have the same hosts.
@@ -97,7 +97,7 @@ fn header_filters(changes: Option<&HeaderModifiers>) -> Vec<RouteHeaderFilter> {
     changes.cloned().map(filter).into_iter().collect()
 }
 
-/// A condition on the host, for patterns that `Hostnames` cannot hold.
+/// A header match on the request's host, for patterns that a route's `Hostnames` cannot express.
 pub(super) fn host_condition(patterns: &[&String]) -> HeaderMatch {
     let each: Vec<_> = patterns.iter().map(|pattern| regex_literal(pattern).replace(r"\*", ".+")).collect();
     let regex = format!("(?i)(?:{})(?::[0-9]+)?", each.join("|")).into();

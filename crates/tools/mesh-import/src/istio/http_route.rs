@@ -178,7 +178,7 @@ impl<'a> Converter<'_, 'a> {
             root.ignored(format!("{name} has hosts or is not exported here, so it cannot be a delegate"));
             return Vec::new();
         }
-        // The root's matches, for rules that forward and for rules that block.
+        // Caches the matches of the delegating (root) route: one variant for rules that forward, one for rules that block.
         let mut outer = [None, None];
         let (mut rules, mut held) = (Vec::new(), 0);
         for rule in delegate.spec().get("http").items() {

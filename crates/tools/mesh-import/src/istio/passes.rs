@@ -1,4 +1,4 @@
-//! The order in which the kinds are converted.
+//! Runs the converters for Istio's object kinds in order.
 
 use super::{Converter, mesh_config::MeshConfig};
 use crate::Context;

@@ -21,7 +21,7 @@ struct Policy<'a> {
     ports: BTreeMap<u32, bool>,
 }
 
-/// Whether a mode admits plaintext; `None` if it inherits.
+/// Whether a PeerAuthentication mTLS mode admits plaintext; `None` if the mode is inherited.
 fn is_permissive(mtls: &Field<'_>) -> Option<bool> {
     match mtls.get("mode").word(&["UNSET", "STRICT", "PERMISSIVE", "DISABLE"]) {
         _ if !mtls.is_converted() => Some(false),
@@ -103,7 +103,7 @@ impl<'a> Converter<'_, 'a> {
         plaintext
     }
 
-    /// Returns whether the service admits plaintext on any port.
+    /// Writes the mTLS modes of a service. Returns whether it admits plaintext on any port.
     fn write_modes(&mut self, service: &Name, policies: &Scoped<Policy<'a>>) -> bool {
         let mut applying: Vec<_> = policies.of_service(service).collect();
         // A policy that restricts some of the pods is applied to the whole service.

@@ -1,4 +1,4 @@
-//! The port of a redirect with `derivePort`.
+//! Determines the target port of a VirtualService redirect that uses `derivePort`.
 
 use super::route::{DerivedPort, Route};
 

@@ -1,4 +1,4 @@
-//! RequestAuthentication: JWT providers.
+//! Converts RequestAuthentications to JWT providers.
 
 use super::{Converter, SECURITY, extension::Guard, scope::Scoped, service_entry::SYSTEM_CAS, slug};
 use crate::{
@@ -16,7 +16,7 @@ use types::{
 };
 use url::Url;
 
-/// One of the `jwtRules`.
+/// A JWT issuer: one item of a RequestAuthentication's `jwtRules`.
 #[derive(Clone)]
 pub(super) struct Issuer<'a> {
     pub field: Field<'a>,
@@ -85,7 +85,7 @@ fn locations(rule: &Field<'_>) -> Vec<JwtLocation> {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// A rule that sets headers and cannot be converted is added to `guards`.
+    /// Converts all RequestAuthentications. A JWT rule that sets headers and cannot be converted is added to `guards`.
     pub(super) fn request_authentications(&mut self, guards: &mut Vec<Guard<'a>>) -> Scoped<Issuer<'a>> {
         let mut issuers = Scoped::new();
         for object in self.cx.objects(SECURITY, "RequestAuthentication") {

@@ -1,4 +1,4 @@
-//! Routes, in the form that VirtualServices and Gateway API routes share.
+//! The intermediate representation of routes, shared by the VirtualService and Gateway API converters.
 
 use super::{Converter, gateway_order::Specificity};
 use crate::{budget::size, names::Name, object::Field};
@@ -47,7 +47,7 @@ pub(crate) enum DerivedPort {
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Action {
-    /// Empty if the proxy responds itself.
+    /// The services to forward to. Empty if the proxy sends the response itself.
     pub backends: Vec<Backend>,
     /// The destination settings, without the service.
     pub settings: RouteDestination,
@@ -56,7 +56,7 @@ pub(crate) struct Action {
 }
 
 impl Action {
-    /// Forwarding with Istio's defaults: no timeout, and two retries.
+    /// An action that forwards to `backends` with Istio's defaults: no timeout, and two retries.
     pub fn forward(backends: Vec<Backend>) -> Self {
         let retry_on = ["connect-failure", "refused-stream", "unavailable", "cancelled"];
         let settings = RouteDestination {
@@ -73,7 +73,7 @@ impl Action {
         size(&self.settings) + self.backends.iter().map(Backend::bytes).sum::<usize>()
     }
 
-    /// A response without a body.
+    /// An action that sends a direct response with `status` and no body.
     pub fn status(status: u32) -> Self {
         let mut action = Self::default();
         action.settings.policy.direct_response =
@@ -126,7 +126,7 @@ impl Action {
     }
 }
 
-/// One match and its action.
+/// An HTTP route: one request match and the action taken for it.
 #[derive(Clone)]
 pub(crate) struct Route<'a> {
     /// The source rule.
@@ -230,7 +230,7 @@ pub(super) fn path_start(m: &RouteHttpMatch) -> &str {
     }
     let regex = m.path_regex.strip_prefix('^').unwrap_or(&m.path_regex);
     let end = regex.find(|c: char| !c.is_ascii_alphanumeric() && !"/-_".contains(c)).unwrap_or(regex.len());
-    // A quantifier makes the character before it optional.
+    // `?`, `*` and `{` can make the preceding character optional, so exclude it from the literal prefix.
     let end = end.saturating_sub(usize::from(regex[end..].starts_with(['?', '*', '{'])));
     if regex.contains('|') { "" } else { &regex[..end] }
 }
@@ -256,7 +256,7 @@ pub(crate) fn covers(outer: &RouteHttpMatch, inner: &RouteHttpMatch) -> bool {
         && outer.query_param.iter().all(|parameter| inner.query_param.contains(parameter))
 }
 
-/// Whether no request can match both.
+/// Whether no request can match both `a` and `b`.
 pub(crate) fn are_disjoint(a: &RouteHttpMatch, b: &RouteHttpMatch) -> bool {
     let continues = |short: &RouteHttpMatch, long: &RouteHttpMatch| {
         let (start, text) = (path_start(short), path_start(long));

@@ -1,4 +1,4 @@
-//! Routes between services, as routers, splitters and resolvers.
+//! Converts service-to-service routes to router, splitter and resolver entries.
 
 use super::{
     Converter,
@@ -17,7 +17,7 @@ pub(crate) enum Router<'a> {
     Http {
         origin: &'a Object,
         routes: Vec<Route<'a>>,
-        /// The protocol if no Service declares one.
+        /// The protocol to assume if no Kubernetes Service declares one.
         protocol: &'static str,
         /// Whether the routes apply to every caller, so that unmatched requests get 404.
         complete: bool,
@@ -45,7 +45,7 @@ fn splits(backends: &[Backend], from: &Name) -> Vec<Split> {
             response_headers: backend.response_headers.clone(),
             ..Split::default()
         };
-        // A splitter lists each destination once.
+        // A splitter may list each destination only once, so add up the weights of duplicates.
         match splits.iter_mut().find(|other| Split { weight, ..(**other).clone() } == split) {
             Some(other) => other.weight.0 += weight.0,
             None => splits.push(split),

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     Service(Name),
-    /// A position in [`Converter::gateways`].
+    /// A gateway, identified by its index in [`Converter::gateways`].
     Gateway(usize),
     Namespace(String),
     Mesh,
@@ -39,7 +39,7 @@ impl<T: Clone> Scoped<T> {
         }
     }
 
-    /// The items that name exactly this target.
+    /// The policy items attached directly to `target`, without those of wider scopes.
     pub fn at(&self, target: &Target) -> &[(T, bool)] {
         self.0.get(target).map_or(&[], Vec::as_slice)
     }
@@ -49,7 +49,7 @@ impl<T: Clone> Scoped<T> {
         self.at(&Target::Namespace(namespace.to_owned())).iter().chain(self.at(&Target::Mesh))
     }
 
-    /// The items for a service, the most specific first.
+    /// The policy items that apply to `service`, from the narrowest scope to the widest.
     pub fn of_service(&self, service: &Name) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
         self.at(&Target::Service(service.clone())).iter().chain(self.of_namespace(&service.namespace))
     }

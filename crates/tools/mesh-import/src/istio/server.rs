@@ -223,7 +223,7 @@ impl<'a> Converter<'_, 'a> {
         out
     }
 
-    /// Adds the servers that redirect to HTTPS, and then the gateway.
+    /// Applies the HTTP-to-HTTPS `redirects` to `gateway`, then registers the gateway.
     fn add_redirects(&mut self, mut gateway: Gateway<'a>, redirects: Vec<Listener<'a>>) {
         let is_secure = |l: &Listener<'a>| {
             l.port() == 443

@@ -16,7 +16,7 @@ use types::{
     entry::{Destination, EntryBody, EntryKind, IntentionSource, LinkedService},
 };
 
-/// The system's CAs on Debian and Alpine.
+/// The path of the system CA bundle on Debian and Alpine.
 pub(super) const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
 const TERMINATING_GATEWAY: &str = "terminating-gateway";
 
@@ -34,7 +34,7 @@ fn single_address(text: &str) -> Option<Str> {
     (length.is_empty() || length == whole).then(|| address.into())
 }
 
-/// The TLS that a DestinationRule originates towards a port.
+/// The TLS origination settings that a DestinationRule's traffic policy specifies for `port`.
 fn origination(policy: &Field<'_>, port: u32, host: &str) -> Option<LinkedService> {
     let own = policy
         .get("portLevelSettings")
@@ -61,7 +61,7 @@ impl<'a> Converter<'_, 'a> {
                 let Some(host) = field.str() else { continue };
                 if let Some(service) = self.cluster_service(host, object) {
                     let text = format!("the Service {service} has this name and takes precedence");
-                    // Istio may prefer the ServiceEntry for the callers in its own namespace.
+                    // Istio may prefer a ServiceEntry in the caller's namespace to a Service elsewhere: report that as a difference.
                     if service.namespace == object.namespace {
                         field.ignored(text);
                     } else {

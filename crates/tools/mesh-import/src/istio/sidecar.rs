@@ -42,7 +42,7 @@ impl Egress<'_> {
             .sum()
     }
 
-    /// Whether all callers in a namespace see a host that the namespace `owner` defines.
+    /// Whether Sidecar egress rules expose `host`, defined in the namespace `owner`, to all callers in `namespace`.
     pub fn shows(&self, namespace: &str, owner: &str, host: &str) -> bool {
         let inherited = self.hosts.get(self.root.as_str()).filter(|_| !self.overriding.contains(namespace));
         let matches = |pattern: &&str| {

@@ -137,7 +137,7 @@ impl<'a> Audience<'a> {
 struct Stream<'a> {
     field: Field<'a>,
     audience: Audience<'a>,
-    /// `sniHosts`; `None` for a `tcp` route.
+    /// The `sniHosts` of a `tls` match; `None` for a `tcp` route.
     server_names: Option<Vec<String>>,
     backends: Vec<Backend>,
 }

@@ -1,4 +1,4 @@
-//! The parsed values of the input, each with whether it has been read.
+//! The tree of parsed input values. Each node records whether a converter has read it.
 
 use std::cell::Cell;
 use types::Str;
@@ -13,11 +13,11 @@ pub(super) enum Mark {
     /// A container that was visited. Its children have their own marks.
     Entered,
     Consumed,
-    /// Reported as lost.
+    /// The value has been reported as lost.
     Dropped,
 }
 
-/// A value of the input.
+/// A parsed YAML or JSON value.
 #[derive(Clone)]
 pub(crate) struct Node {
     pub data: Data,
@@ -31,7 +31,7 @@ pub(crate) enum Data {
     /// Any other scalar as it was written, so that the version `1.10` stays `1.10`.
     Text(Str),
     List(Box<[Node]>),
-    /// Sorted by key, without duplicates.
+    /// A map, whose members are sorted by key and unique.
     Map(Box<[(Str, Node)]>),
 }
 

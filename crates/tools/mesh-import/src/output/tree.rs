@@ -1,4 +1,4 @@
-//! The fields of an entry that are set, in their declared order.
+//! A tree of the fields that are set in a config entry, in declaration order.
 
 use serde_json::Value as Json;
 use types::{
@@ -108,7 +108,7 @@ pub(crate) fn fields(body: &EntryBody) -> Members {
     members
 }
 
-/// The open containers, each with its key in its parent, and the key of the next value.
+/// Builds a `Tree`. `open` is the stack of unfinished containers with their keys; `key` is the key of the next value.
 struct Builder {
     open: Vec<(String, Tree)>,
     key: String,

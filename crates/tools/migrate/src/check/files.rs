@@ -1,4 +1,4 @@
-//! Checks an agent's configuration, and finds the file and key of each message.
+//! Checks an agent's configuration, and attributes each error or warning to a file and key.
 
 use super::{Finding, Severity};
 use config::{
@@ -66,7 +66,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Values that the resolver accepts without a warning, and that Praetor does not implement.
+/// Reports settings that the configuration loader accepts without a warning but Praetor does not implement.
 fn unsupported(config: &RuntimeConfig, errors: &mut Vec<String>) {
     let parts = [&config.tls.internal_rpc, &config.tls.https, &config.tls.grpc];
     let is_cbc = |suite: &types::Str| suite.contains("_CBC_");

@@ -34,14 +34,14 @@ pub struct Finding {
     /// The line in the configuration file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<u32>,
-    /// The configuration key or the object.
+    /// The configuration key or cluster object that the finding is about.
     pub subject: String,
     /// A description of the difference.
     pub message: String,
 }
 
 impl Finding {
-    /// A finding that concerns no file.
+    /// Creates a finding without a file location.
     pub fn new(severity: Severity, subject: impl ToString, message: impl ToString) -> Self {
         let (subject, message) = (subject.to_string(), one_line(&message.to_string()));
         Self { severity, file: None, line: None, subject, message }

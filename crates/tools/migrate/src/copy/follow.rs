@@ -1,4 +1,4 @@
-//! Waits until a group must be copied again.
+//! Waits until a group of object kinds must be copied again in `-follow` mode.
 
 use crate::{Cluster, read::Watch};
 use futures_util::future::{pending, select_all};
@@ -12,7 +12,7 @@ const WATCHES_MAX: usize = 32;
 const POLL: Duration = Duration::from_secs(5);
 /// How often a group without conflicts or errors is fully compared, to detect changes made in the destination.
 const RESYNC: Duration = Duration::from_secs(300);
-/// How often a group with conflicts is compared.
+/// The interval between full comparisons of source and destination for a group that has conflicts.
 const CONFLICT_RESYNC: Duration = Duration::from_secs(30);
 /// The maximum backoff after an error.
 const RETRY_MAX: Duration = Duration::from_secs(15);
@@ -31,12 +31,12 @@ pub(super) struct Round {
     pub(super) failures: u32,
 }
 
-/// How often a whole group without errors is compared.
+/// The interval between full comparisons of source and destination for a group whose last copy had no errors.
 pub(super) fn resync_interval(conflicts: bool) -> Duration {
     if conflicts { CONFLICT_RESYNC } else { RESYNC }
 }
 
-/// Returns when the source has changed, or when it is time to compare anyway.
+/// Waits until the source cluster changes or the next periodic comparison is due.
 pub(super) async fn until_due(source: &Cluster, round: Round) {
     let mut limit = match round.failures {
         0 => resync_interval(round.conflicts).saturating_sub(round.age),

@@ -42,7 +42,7 @@ pub struct Options {
     pub selection: Selection,
     /// Keep the destination current until stopped.
     pub follow: bool,
-    /// Write nothing.
+    /// Report the planned changes without writing them.
     pub dry_run: bool,
     /// Resolve conflicts in favour of the source.
     pub overwrite: bool,
@@ -173,7 +173,7 @@ struct Copier<'a> {
 struct FollowedKeys {
     known: KnownKeys,
     findings: Findings,
-    /// When all keys were last compared.
+    /// When all KV keys were last compared between source and destination.
     compared: Instant,
 }
 
@@ -201,7 +201,7 @@ impl Copier<'_> {
                 rounds.push((group, failures, self.round(group).await?));
             }
             for (group, failures, (mut findings, mut round)) in rounds {
-                // A namespace can be deleted only after the other groups have emptied it.
+                // Retry a failed `Access` group: it can delete a namespace only after the other groups have emptied that namespace.
                 let failed = |findings: &Findings| findings.count(Level::Error) > 0;
                 if group == Group::Access
                     && failed(&findings)
@@ -226,7 +226,7 @@ impl Copier<'_> {
         }
     }
 
-    /// Copies one group. A failed request becomes a finding.
+    /// Copies one group of object kinds. A failed request is reported as a finding.
     async fn round(&mut self, group: Group) -> Result<(Findings, Round), Error> {
         let (started, mut findings) = (Instant::now(), Findings::default());
         let last = self.followed.take_if(|_| group == Group::Kv).filter(FollowedKeys::is_current);

@@ -97,7 +97,7 @@ impl<'a> Planner<'a> {
     pub(crate) fn plan_for(&self, ids: BTreeSet<&'a Id>) -> Plan {
         let mut context = Context::default();
         for (id, object) in &self.dest.objects {
-            // The server itself refuses to delete a namespace that is in use.
+            // Dependencies on namespaces need no tracking, because the server refuses to delete a namespace that is in use.
             context
                 .needed_by
                 .extend(object.needs.iter().filter(|n| n.kind != Kind::Namespace).map(|n| (n, id)));
@@ -154,7 +154,7 @@ impl<'a> Planner<'a> {
         plan
     }
 
-    /// The record's entry, with the outcome of the last write filled in.
+    /// The journal entry for `id`, with any pending write resolved against the destination's current object.
     fn entry(&self, id: &Id, dest: Option<&Object>) -> Entry {
         let mut entry = self.record.entries.get(id).cloned().unwrap_or_default();
         let pending = entry.pending.take();
@@ -293,7 +293,7 @@ fn needs_replacing(kind: Kind, source: &Object, dest: &Object) -> bool {
     fixed.iter().any(|key| source.body[key] != dest.body[key])
 }
 
-/// Whether a login through this binding rule could be linked to `other`.
+/// Whether the binding rule could link a login token to the ACL object `other`.
 fn binds(id: &Id, rule: &Object, other: &Id) -> bool {
     let name = rule.text("BindName").to_lowercase();
     let matches = match (name.split_once("${"), name.rsplit_once('}')) {
@@ -320,7 +320,7 @@ fn order(Step { action, id }: &Step) -> (u8, i32) {
     }
 }
 
-/// Applies a step to a listing, as the destination would.
+/// Applies a planned step to the in-memory listing `dest`, as the destination cluster would.
 pub(crate) fn simulate(step: &Step, source: &Listing, dest: &mut Listing) {
     dest.objects.remove(&step.id);
     if let Some(object) = source.objects.get(&step.id).filter(|_| step.action != Action::Delete) {
@@ -328,7 +328,7 @@ pub(crate) fn simulate(step: &Step, source: &Listing, dest: &mut Listing) {
     }
 }
 
-/// The record's entry after a step succeeded.
+/// The journal entry to store after `step` has succeeded; `None` removes the entry.
 pub(crate) fn recorded(step: &Step, source: &Listing) -> (Id, Option<Entry>) {
     let written = source.objects.get(&step.id).filter(|_| step.action != Action::Delete);
     (step.id.clone(), written.map(|object| Entry::written(&object.digest)))

@@ -36,7 +36,7 @@ impl Entry {
 
 pub(crate) type Entries = BTreeMap<Id, Entry>;
 
-/// The records of one pair of clusters.
+/// The journal of the objects copied from one cluster to another.
 #[derive(Default)]
 pub(crate) struct Record {
     pub(crate) entries: Entries,
@@ -44,7 +44,7 @@ pub(crate) struct Record {
     pub(crate) opposite: Entries,
     /// Identifies this state directory to the clusters.
     pub(crate) owner: String,
-    /// `None` in a dry run.
+    /// The journal file; `None` in a dry run.
     journal: Option<Journal>,
 }
 
@@ -56,7 +56,7 @@ struct Journal {
 }
 
 impl Record {
-    /// Opens the records, and locks both directions against other processes. A dry run only reads.
+    /// Opens the journal and locks out other processes that copy between these clusters in either direction. A dry run only reads.
     pub(crate) fn open(dir: &Path, source: &str, dest: &str, dry_run: bool) -> Result<Self, String> {
         let path = dir.join(format!("{source}-to-{dest}.jsonl"));
         let lock = dir.join(format!("{}-{}.lock", source.min(dest), source.max(dest)));
@@ -73,7 +73,7 @@ impl Record {
         Ok(record)
     }
 
-    /// Applies changes, which are on disk when this returns. `None` forgets an object.
+    /// Applies `changes` and persists them before returning. A `None` entry removes the object from the journal.
     pub(crate) fn update(&mut self, changes: Vec<(Id, Option<Entry>)>) -> Result<(), String> {
         let (text, count) = (lines(changes.iter().map(|(id, entry)| (id, entry.as_ref()))), changes.len());
         for (id, entry) in changes {

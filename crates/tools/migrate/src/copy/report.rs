@@ -1,10 +1,10 @@
-//! The lines that a copy prints.
+//! The output of `migrate copy`.
 
 use super::plan::{Action, Level, Step};
 use crate::object::Group;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The state of one group after a copy.
+/// The result of copying one group of object kinds.
 #[derive(Clone, Default)]
 pub(super) struct Findings {
     pub(super) objects: usize,
@@ -57,7 +57,7 @@ impl<'a> Report<'a> {
         (self.print)(&format!("{verb} {id}"));
     }
 
-    /// Changes since the last status line.
+    /// The number of objects written or deleted since the last status line.
     pub(super) fn changes(&self) -> usize {
         self.written + self.deleted
     }

@@ -30,7 +30,7 @@ pub(crate) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Reports each step to `done`. After an error, the outcome of the steps not reported is unknown.
+    /// Executes `steps` and passes each outcome to `done`. After an error, the outcome of unreported steps is unknown.
     pub(crate) async fn apply(
         &self,
         steps: &[Step],
@@ -191,7 +191,7 @@ impl Writer<'_> {
         self.request(if body.is_null() { Method::DELETE } else { Method::PUT }, path, &params, &body).await
     }
 
-    /// Every KV write is a check-and-set, so a key that a client writes meanwhile is never lost.
+    /// Builds the transaction operation for a KV step. It uses check-and-set, so a client's concurrent write is never lost.
     fn kv_op(&self, Step { action, id }: &Step) -> Value {
         let index = self.dest.objects.get(id).map_or(0, |dest| dest.index);
         let op = match self.source.objects.get(id).filter(|_| *action != Action::Delete) {
@@ -203,7 +203,7 @@ impl Writer<'_> {
         kv_op(&id.scope, op)
     }
 
-    /// Writes a batch. Operations that fail are taken out, and a batch that is too large is split.
+    /// Writes a batch as transactions. Failing operations are removed from the batch, and an oversized batch is split.
     async fn transactions(
         &self,
         batch: Vec<(&Step, String)>,

@@ -19,7 +19,7 @@ use std::{
 };
 use types::txn::TXN_OPS_MAX;
 
-/// A prefix with at most this many keys is read instead of searched.
+/// A prefix with at most this many keys is re-read in full instead of being searched for the changed keys.
 const SMALL_PREFIX_KEYS: usize = 128;
 /// The maximum number of listings or changed keys in one search. Beyond it, a full read is cheaper.
 const LISTINGS_MAX: usize = 1024;
@@ -32,7 +32,7 @@ type Indexes = BTreeMap<String, u64>;
 /// The source's keys as they were last read.
 pub(crate) struct KnownKeys {
     scopes: BTreeSet<Scope>,
-    /// The index of each selected prefix.
+    /// The last seen query index of each selected KV prefix.
     prefixes: BTreeMap<(Scope, String), u64>,
     keys: BTreeMap<Scope, Indexes>,
 }
@@ -213,7 +213,7 @@ async fn search(
             if !names.is_empty() {
                 reader.keys(scope, &prefix).await?;
             }
-            // A deletion is confirmed by reading the key itself.
+            // Read each key that is missing from the listing individually, to confirm that it was deleted.
             single.extend(
                 under(known, &prefix, &prefix).filter(|key| is_missing(&reader.listing, key)).cloned(),
             );

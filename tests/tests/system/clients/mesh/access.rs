@@ -101,7 +101,7 @@ struct Caller {
     tls: Arc<ClientConfig>,
 }
 
-/// A name as it appears in a URI. The names of these tests need escapes only outside ASCII.
+/// Percent-encodes a name for a URI. In these tests, only non-ASCII characters need escaping.
 fn encode_component(name: &str) -> String {
     percent_encoding::utf8_percent_encode(name, percent_encoding::CONTROLS).to_string()
 }

@@ -235,7 +235,7 @@ const figures = await page.evaluate(() => {
 });
 console.log(`the page: ${figures.requests} files, ${Math.round(figures.bytes / 1024)} KB compressed, first content after ${figures.paint} ms, 10,000 services after ${listed} ms`);
 assert.ok(figures.bytes < 150 * 1024 && figures.rows < 100, JSON.stringify(figures));
-// The end of the list can be reached, also where rows are taller than assumed.
+// Scrolling reaches the end of the virtualized list, even at a width where rows are taller than estimated.
 for (const width of [390, 1280]) {
   await page.setViewport({ width, height: 800 });
   await page.$eval('.view', (view) => (view.scrollTop = view.scrollHeight));
@@ -258,7 +258,7 @@ for (const [path, wanted] of [['overview', /\d+ unhealthy/], ['services/web', 'w
 await picture('dark');
 await page.emulateMediaFeatures([]);
 
-// A narrow screen.
+// Check the pages at the width of a phone screen.
 await page.setViewport({ width: 390, height: 800 });
 for (const [name, path, wanted] of [['narrow-services', 'services', 'services'], ['narrow-service', 'services/web', 'Upstreams'], ['narrow-key', 'kv/app/config/log/edit', 'Save']]) {
   await goto(path);

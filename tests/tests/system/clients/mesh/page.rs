@@ -112,7 +112,7 @@ fn the_ui_works_in_a_browser() -> Result<()> {
 
     let pictures = Path::new(env!("CARGO_TARGET_TMPDIR")).join("page");
     std::fs::create_dir_all(&pictures)?;
-    // Node looks for packages beside the script.
+    // Copy the script next to the installed packages, because Node resolves imports relative to the script.
     let (from, script) =
         (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/clients/mesh"), modules.join("page.mjs"));
     std::fs::copy(from.join("page.mjs"), &script)?;

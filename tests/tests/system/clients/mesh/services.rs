@@ -218,7 +218,7 @@ fn connections_outlive_agents_and_certificates() -> Result<()> {
             !now.is_empty() && before.last() != now.last() && !now.contains(&before[before.len() - 1])
         })
     };
-    // An agent starts each renewal at a random time within this window.
+    // An agent starts each leaf certificate renewal at a random time within this window.
     let window = Duration::from_secs(30);
     mesh.within(window + CHANGE, "new certificates", certificates, all_new)?;
     let draining = || {

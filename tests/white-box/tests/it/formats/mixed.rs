@@ -55,7 +55,7 @@ fn submit(server: &Node, command: Command) -> Result<Answer> {
     Ok(ask(server, Some(FORMAT + 1), &request)?.1)
 }
 
-/// Stores an entry as the leader of a secondary datacenter does.
+/// Stores a config entry with the replication command that a secondary datacenter's leader uses.
 fn replicate(server: &Node, unknown: Unknown) -> Result<Answer> {
     submit(server, Command::ReplicateConfigEntries { set: vec![entry(unknown)], delete: Vec::new() })
 }

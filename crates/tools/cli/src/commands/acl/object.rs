@@ -35,13 +35,13 @@ pub(super) trait Object: DeserializeOwned {
     /// Formats one object, with its hash and indexes if `meta` is set.
     fn pretty(&self, meta: bool) -> String;
     fn pretty_list(all: Vec<&Self>, meta: bool) -> String;
-    /// Connects and resolves the key of the object that the flags select.
+    /// Creates the API client and resolves the ID or name of the object that the flags select.
     fn select(context: &mut Context<'_, '_>) -> Result<(Client, String), Failure>;
     /// Fetches and prints the selected object.
     fn read(context: &mut Context<'_, '_>, format: Format) -> Outcome;
-    /// Connects and builds a new object from the flags.
+    /// Creates the API client and builds the fields of a new object from the flags.
     fn build(context: &mut Context<'_, '_>) -> Result<(Client, Fields), Failure>;
-    /// Connects and returns the key of the selected object and its fields with the flags applied.
+    /// Returns the API client, the selected object's ID or name, and its fields as updated by the flags.
     fn edit(context: &mut Context<'_, '_>) -> Result<(Client, String, Fields), Failure>;
 
     /// The failure to report when the agent rejects a delete.
@@ -141,7 +141,7 @@ pub(super) fn update<T: Object>(context: &mut Context<'_, '_>, format: Format) -
 
 pub(super) fn list<T: Object>(context: &mut Context<'_, '_>, format: Format) -> Outcome {
     let client = context.client()?;
-    // Only `binding-rule list` has this flag.
+    // Only `binding-rule list` has the `-method` flag.
     let query = client.scoped(Params::new().with_some("authmethod", context.flags.text("method")));
     let failed = Failure::request(format!("Failed to retrieve the {} list", T::NOUN));
     let answer = client.get(T::LIST_PATH, query).map_err(failed)?;
@@ -220,7 +220,7 @@ pub(super) fn id_or_name(flags: &Parsed) -> Result<(String, String), Failure> {
     }
 }
 
-/// One field per `(field, flag)` pair, empty where the flag is not set.
+/// Builds request fields from `(field, flag)` pairs. An unset flag yields an empty string.
 pub(super) fn from_flags(flags: &Parsed, pairs: &[(&str, &str)]) -> Fields {
     pairs.iter().map(|(field, flag)| ((*field).to_owned(), flags.text(flag).into())).collect()
 }

@@ -66,7 +66,7 @@ pub(crate) fn respond(args: &[String], env: &Env) -> Option<String> {
 
 /// Completes the last word of `line`. With `describe`, a tab and the help follow each candidate.
 fn candidates(line: &str, describe: bool) -> Option<String> {
-    // The extra character keeps an empty last word, which splitting would drop.
+    // Append `_` so that `shlex` does not drop an empty last word; the next line removes it again.
     let mut words = shlex::split(&format!("{}_", line.replace("\\\n", "")))?;
     words.last_mut()?.pop();
     let (current, before) = words.get(1..)?.split_last()?;

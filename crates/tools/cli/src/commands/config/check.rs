@@ -1,4 +1,4 @@
-//! `config check`: mistakes in config entries, in files or in a cluster.
+//! `config check`: finds mistakes in config entries, read from files or from a cluster.
 
 use super::files::Files;
 use crate::{
@@ -120,7 +120,7 @@ fn names(client: &Client, referent: Referent) -> Result<Vec<String>, ClientError
     }
 }
 
-/// The entries of all namespaces of the partition.
+/// Fetches the config entries of all namespaces in the selected partition.
 pub(in crate::commands) fn stored(client: &Client) -> Result<Vec<ConfigEntry>, Failure> {
     const WHAT: &str = "Error listing config entries";
     let query = client.scoped(Params::new().with("ns", "*"));
@@ -149,7 +149,7 @@ struct Service {
     kind: String,
 }
 
-/// Whether a proxy would have an endpoint for the target, healthy or not.
+/// Whether the discovery chain target has any instance, healthy or not, that a proxy would use as an endpoint.
 fn has_instances(client: &Client, target: &Target) -> Result<bool, Failure> {
     let list = |endpoint: &str, filter: &str| {
         let what = format!("Error listing the instances of {}", target.service);

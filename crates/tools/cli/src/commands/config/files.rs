@@ -21,7 +21,7 @@ use types::{Tenancy, entry::ConfigEntry};
 pub(super) struct File {
     pub(super) name: String,
     node: Node,
-    /// The values that the HCL parser has dropped.
+    /// Findings about values that the HCL parser dropped from this file.
     dropped: Vec<Finding>,
     /// The entry as API JSON.
     pub(super) value: Value,
@@ -30,7 +30,7 @@ pub(super) struct File {
 
 /// The error for a file that cannot be decoded as an entry.
 pub(super) struct Undecodable {
-    /// The decoder's message, which scripts match.
+    /// The decoder's error message. Users' scripts match on its text.
     error: String,
     mistakes: Vec<Mistake>,
 }
@@ -121,7 +121,7 @@ impl File {
         all.map(|finding| Finding { problem: Problem::Suspicious, ..finding }).collect()
     }
 
-    /// `FILE:LINE` of a field.
+    /// The location, as `FILE:LINE`, of a field of this config entry.
     pub(super) fn location_of(&self, field: &str) -> String {
         // Intention sources are stored sorted by precedence, so their indexes do not match the file.
         let line = Document::new(&self.node).line_of(field).filter(|_| !field.contains("Sources["));

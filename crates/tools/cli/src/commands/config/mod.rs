@@ -65,7 +65,7 @@ pub(super) static DELETE: Command = Command {
     run: delete,
 };
 
-/// Adds the valid kinds to a failure, unless `kind` is one of them.
+/// Adds a hint with the valid config entry kinds to `failure` if `kind` is unknown.
 fn with_kinds(kind: &str, failure: Failure) -> Failure {
     let kinds = EntryKind::parse(kind).is_none().then(|| format!("-kind: {}", kind_hint(kind)));
     Failure { hint: kinds.or(failure.hint), ..failure }

@@ -69,7 +69,7 @@ pub(super) fn configure(
         (id, node) => ProxyIdentity::OnNode { id, node: node.to_owned() },
     };
     options.http = Some(http(session, identity, None)?);
-    // A gateway has no listeners until it has a config entry.
+    // Keep retrying at startup, because a gateway has no listeners until its config entry exists.
     if proxy.kind.ends_with("-gateway") {
         options.startup = Startup::Retry;
     }

@@ -143,7 +143,6 @@ fn install(plan: &Plan, families: &[Family], namespace: &str) -> Result<(), Stri
     Ok(())
 }
 
-/// Why an external tool failed.
 enum RunError {
     /// The tool is not installed.
     NotInstalled,

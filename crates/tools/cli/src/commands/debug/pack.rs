@@ -1,4 +1,4 @@
-//! The directory of a capture, and its archive.
+//! The output directory of `debug`, and how it is packed into an archive.
 
 use crate::text::{json_with_tabs, os_error, os_words};
 use archive::tar::TarWriter;

@@ -25,7 +25,7 @@ fn key_argument(session: &Context<'_, '_>) -> String {
     given.strip_prefix('/').unwrap_or(given).to_owned()
 }
 
-/// The only argument, which must be given. `/` is the empty prefix.
+/// Returns the command's single, required key or prefix argument. `/` stands for the empty prefix.
 fn required_argument(session: &Context<'_, '_>, name: &str) -> Result<String, Failure> {
     session.at_most(1)?;
     match session.flags.args.first() {

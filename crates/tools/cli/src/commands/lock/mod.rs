@@ -1,4 +1,4 @@
-//! `lock`: a lock or a semaphore held while a child runs.
+//! `lock`: holds a lock or a semaphore slot while a child process runs.
 
 pub(super) mod claim;
 mod hold;

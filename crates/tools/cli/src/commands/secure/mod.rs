@@ -120,7 +120,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     Ok(())
 }
 
-/// Applies `-grpc` and `-ui` to the plan of an earlier run.
+/// Applies the `-grpc` and `-ui` flags to the plan that an earlier run saved in `dir`.
 fn change_options(session: &mut Context<'_, '_>, dir: &Path, plan: &mut Plan) -> Outcome {
     let mut changed = false;
     for (flag, option) in [("grpc", &mut plan.grpc), ("ui", &mut plan.ui)] {

@@ -166,7 +166,7 @@ async fn unless_stopped<T>(signals: &mut Signals, work: impl Future<Output = T>)
     }
 }
 
-/// Waits for the lock, leads, releases it and pauses. Returns false after a signal.
+/// Runs one election round: acquires the lock, acts as leader, releases the lock and pauses. Returns false after a stop signal.
 async fn contend(config: &Config, backups: &Backups<'_>, client: &Client, signals: &mut Signals) -> bool {
     match unless_stopped(signals, Kv::create(client, &config.service, false)).await {
         None => return false,
@@ -200,7 +200,7 @@ async fn contend(config: &Config, backups: &Backups<'_>, client: &Client, signal
     unless_stopped(signals, sleep(PAUSE)).await.is_some()
 }
 
-/// Returns why this instance is not, or no longer, the leader.
+/// Waits for the lock and takes backups while holding it. Returns why leadership was not obtained or was lost.
 async fn lead(config: &Config, backups: &Backups<'_>, client: &Client, kv: &Kv<'_>, lock: &Claim) -> String {
     tracing::info!(target: "backup", "Waiting to obtain leadership...");
     // A free lock is acquired immediately, so a delay means that this instance is a standby.

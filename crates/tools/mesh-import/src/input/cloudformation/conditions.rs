@@ -1,4 +1,4 @@
-//! Evaluates conditions, each of which is true, false or unknown.
+//! Evaluates CloudFormation conditions to true, false or unknown.
 
 use super::{
     references::Stack,

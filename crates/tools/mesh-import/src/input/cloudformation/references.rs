@@ -25,7 +25,7 @@ const PSEUDO_PARAMETERS: [&str; 6] =
 struct Progress {
     /// The cached results of conditions, attributes and exports.
     results: BTreeMap<String, Known<Str>>,
-    /// The names that needed a value from the user.
+    /// The referenced names whose values the user must supply but did not.
     missing: BTreeSet<String>,
     /// The parameters whose default was used.
     defaults: BTreeSet<String>,

@@ -18,7 +18,7 @@ const OPTIONAL: [&str; 8] = [
 const FIELD_CHARS_MAX: usize = 200;
 const ASSUMES_CLIENT_CERTS: &str = "the listener counts as one that requires client certificates";
 
-/// An unknown value.
+/// A field whose value could not be evaluated from the template, with the reason.
 pub(super) struct Gap {
     pub field: String,
     pub reason: Str,

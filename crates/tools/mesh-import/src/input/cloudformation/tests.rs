@@ -151,7 +151,7 @@ Resources:
     Properties: {MeshName: m, VirtualNodeName: probe, Spec: {Logging: {AccessLog: {File: {Path: PATH}}}}}
 "#;
 
-/// The value of an expression, or the report of its loss.
+/// Evaluates a template expression. `Err` holds the report of why its value was lost.
 fn value(expression: &str, given: &[(&str, &str)]) -> Result<String, String> {
     let import = import_all(&[("dir/t", &DECLARATIONS.replace("PATH", expression))], given).unwrap();
     let path = import.json("proxy-defaults", "global")["AccessLogs"]["Path"].clone();

@@ -3,7 +3,7 @@
 use crate::object::{Data, Node};
 use types::Str;
 
-/// A result, or why it is unknown.
+/// The result of evaluating a template expression, or the reason why its value is unknown.
 pub(super) type Known<T> = Result<T, Str>;
 
 #[derive(Clone)]

@@ -5,7 +5,7 @@
 /// The total scan allowance, as a multiple of the text length. Each nesting level rescans its own part.
 const PASSES_MAX: usize = 4;
 
-/// The notation of a list or map.
+/// The YAML style in which a list or map is written.
 #[derive(Clone, Copy)]
 pub(super) enum Style {
     BlockList,
@@ -16,7 +16,7 @@ pub(super) enum Style {
 pub(super) struct Lookahead<'a> {
     text: &'a str,
     is_json: bool,
-    /// The bytes that may still be scanned.
+    /// How many more bytes all lookahead scans together may read.
     allowance: usize,
 }
 
@@ -29,7 +29,7 @@ impl<'a> Lookahead<'a> {
     /// Whether the collection that the parser reported at byte `start` is known to have more than `limit` items.
     pub fn exceeds(&mut self, start: usize, style: Style, limit: usize) -> bool {
         let Some((before, rest)) = self.text.split_at_checked(start) else { return false };
-        // An item takes at least two bytes.
+        // An item takes at least two bytes, so a short remainder cannot exceed `limit` items.
         if self.allowance == 0 || rest.len() / 2 < limit {
             return false;
         }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
     use serde_saphyr::granit_parser::{Event, Parser};
 
-    /// Asserts the count of each collection of `text`, in the order of their starts.
+    /// Asserts the item count of each list and map in `text`, in document order.
     fn assert_counts(text: &str, is_json: bool, wanted: &[usize]) {
         let padded = text.to_owned() + &"\n".repeat(20);
         let count = |(event, span): (Event<'_>, serde_saphyr::granit_parser::Span)| {

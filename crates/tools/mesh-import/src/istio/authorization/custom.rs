@@ -1,4 +1,4 @@
-//! A CUSTOM policy as `builtin/ext-authz`.
+//! Converts an AuthorizationPolicy with the CUSTOM action to the `builtin/ext-authz` extension.
 
 use super::rule::Policy;
 use crate::{

@@ -1,4 +1,4 @@
-//! The policies of a gateway as the `Access` of its listeners.
+//! Converts a gateway's AuthorizationPolicies to the `Access` rules of its listeners.
 
 use super::{
     permissions::Destination,
@@ -43,7 +43,7 @@ impl<'a> Converter<'_, 'a> {
         if gateway.closed || (policies.is_empty() && issuers.is_empty()) {
             return;
         }
-        // The listeners of a port have the same protocol and client CA.
+        // Listeners on one port share their protocol and client CA, so compute the access rules once per port.
         let mut by_port = BTreeMap::<u32, Guard>::new();
         for listener in &mut gateway.listeners {
             let (port, http) = (listener.port(), listener.entry.protocol == "http");

@@ -9,7 +9,7 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
-/// The part of an identity that a field names.
+/// The part of the caller's identity that an AuthorizationPolicy field matches on.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Subject {
     Principal,
@@ -37,7 +37,7 @@ pub(super) struct Pattern {
     pub is_local: bool,
 }
 
-/// The callers that a decision is made for.
+/// A class of callers for which the authorization policies are evaluated.
 #[derive(Clone, Copy)]
 pub(super) enum Peer<'n> {
     Plaintext,
@@ -180,9 +180,9 @@ impl GlobIndex {
 /// The mapping between services and service accounts.
 #[derive(Default)]
 pub(super) struct Directory {
-    /// The accounts of each service.
+    /// The Kubernetes service accounts that each service runs with.
     pub accounts: BTreeMap<Name, BTreeSet<Name>>,
-    /// The services of each account.
+    /// The services that run with each Kubernetes service account.
     pub services: BTreeMap<Name, BTreeSet<Name>>,
     /// Services, such as gateways, whose service accounts are in another namespace. A `NAMESPACE/*` source would apply the wrong
     /// namespace's rules to them.

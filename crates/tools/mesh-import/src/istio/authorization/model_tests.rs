@@ -42,7 +42,7 @@ impl Rng {
     }
 }
 
-/// Fields with the values to choose from, separated by spaces.
+/// The `source` fields of generated policies, each with its space-separated candidate values.
 const SOURCES: [(&str, &str); 7] = [
     (
         "principals",
@@ -141,7 +141,7 @@ fn cluster(plaintext: bool) -> Vec<Json> {
 
 #[derive(Debug)]
 struct Request {
-    /// `None` for plaintext.
+    /// The caller's identity; `None` for a plaintext request.
     from: Option<[&'static str; 3]>,
     to: [&'static str; 3],
     ip: &'static str,
@@ -150,7 +150,7 @@ struct Request {
     method: &'static str,
     path: &'static str,
     role: Option<&'static str>,
-    /// Issuer, subject and tier.
+    /// The issuer, subject and tier claims of the request's JWT, if it has one.
     token: Option<[&'static str; 3]>,
     /// The result of any condition that intentions cannot express.
     unknown: bool,
@@ -177,7 +177,7 @@ fn list(value: &Json) -> &[Json] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Istio's decision, by its reference documentation.
+/// Whether Istio would allow the request, according to its reference documentation.
 fn istio_allows(policies: &[Json], r: &Request) -> bool {
     let has = |key: &str, values: &Json| {
         let actual = match key {

@@ -18,7 +18,7 @@ struct Policy {
     client: &'static str,
 }
 
-/// Istio's decision at one pod.
+/// Whether Istio would allow `client` to call a pod with this namespace and these labels.
 fn is_allowed(policies: &[Policy], (namespace, labels): &(&str, Labels), client: &str) -> bool {
     let applies = |p: &&Policy| {
         [ROOT, *namespace].contains(&p.namespace) && p.selector.iter().all(|l| labels.contains(l))
@@ -28,7 +28,7 @@ fn is_allowed(policies: &[Policy], (namespace, labels): &(&str, Labels), client:
         && (allows.is_empty() || allows.iter().any(|p| p.client == client))
 }
 
-/// The decision of permissions that look only at the address.
+/// Whether the imported permissions, which match only on IP addresses, allow `client`.
 fn permits(permissions: &Json, client: &str) -> bool {
     let Some(list) = permissions.as_array() else { return true };
     let covers = |block: &Json| {

@@ -46,7 +46,7 @@ impl Term<'_> {
     }
 }
 
-/// Conditions that must all hold.
+/// A conjunction of conditions from one AuthorizationPolicy rule.
 pub(super) struct Clause<'a> {
     pub rule: Field<'a>,
     pub terms: Vec<Rc<Term<'a>>>,
@@ -156,7 +156,7 @@ impl Reader<'_> {
         keys.into_iter().zip([false, true]).filter_map(term).collect()
     }
 
-    /// The alternatives of `from` or `to`.
+    /// Reads a rule's `from` or `to` list, whose items are alternatives (ORed).
     fn alternatives<'a>(
         &self,
         list: &Field<'a>,

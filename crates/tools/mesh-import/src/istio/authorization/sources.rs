@@ -18,9 +18,9 @@ use types::{
 
 const EXCLUSIONS_MAX: usize = 64;
 
-/// A clause with the permissions for its conditions.
+/// A policy clause and the intention permissions that its conditions convert to.
 type Lowered<'r, 'a> = (&'r Clause<'a>, Vec<IntentionPermission>);
-/// A permission with the clause that it comes from.
+/// An intention permission and the policy clause that it was converted from.
 type Found<'r, 'a> = (&'r Clause<'a>, IntentionPermission);
 
 /// A caller's permissions in evaluation order. The last permission is an unconditional catch-all.
@@ -31,7 +31,6 @@ fn unconditional(action: &str) -> IntentionPermission {
     IntentionPermission { action: action.into(), ..IntentionPermission::default() }
 }
 
-/// The estimated memory of a permission.
 fn bytes(permission: &IntentionPermission) -> usize {
     size_of::<IntentionPermission>() + size(permission)
 }
@@ -243,7 +242,7 @@ impl<'r, 'a> Clauses<'r, 'a> {
     }
 }
 
-/// All clauses of a destination.
+/// All AuthorizationPolicy clauses that apply to one destination.
 pub(super) struct Rules<'r, 'a> {
     destination: &'r Destination<'r, 'a>,
     /// The input object to which the budget cost of the intention sources is attributed.
@@ -298,7 +297,7 @@ impl<'r, 'a> Rules<'r, 'a> {
         decision
     }
 
-    /// The decision for the clients of a gateway.
+    /// Evaluates the policies for a gateway's clients from outside the mesh.
     pub fn for_external_clients(&self, with_certificates: bool) -> Decision {
         self.decide(&[if with_certificates { Peer::External } else { Peer::Plaintext }], false)
     }

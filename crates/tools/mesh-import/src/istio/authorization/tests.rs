@@ -17,7 +17,7 @@ metadata: {name: edge}
 spec: {selector: {istio: ingressgateway}, servers: [{port: {number: 80, name: http, protocol: HTTP}, hosts: ['*']}]}
 ";
 
-/// Imports `before` and an AuthorizationPolicy.
+/// Imports the YAML documents in `before`, followed by an AuthorizationPolicy.
 fn import(before: &str, metadata: &str, spec: &str) -> Import {
     let policy = "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy";
     run(Source::Istio, &format!("{before}\n{policy}\nmetadata: {{name: p, {metadata}}}\nspec: {{{spec}}}"))

@@ -33,7 +33,7 @@ fn classify(attribute: &Attribute<'_>, value: &str, issuer: &Issuer<'_>) -> Matc
         Attribute::Claim(_) if is_pattern => Match::AtLeast(None),
         Attribute::Claim(path) => {
             let contains = ClaimVerification { contains: value.into(), ..claim(path) };
-            // Istio also splits these claims at spaces.
+            // Istio treats `scope`, `permission` and the `spaceDelimitedClaims` as space-separated lists.
             let listed = issuer.field.get("spaceDelimitedClaims").strings();
             let name = path.join(".");
             match ["scope", "permission"].iter().chain(&listed).any(|spaced| *spaced == name) {

@@ -3,7 +3,7 @@
 use super::*;
 use rustls::{ServerConfig, ServerConnection};
 
-/// Serves the keys of `okta` with a self-signed certificate for `name`. Returns the port and the certificate.
+/// Serves the JWKS of the provider `okta` with a self-signed certificate for `name`. Returns the port and the certificate.
 fn jwks_server(name: &str) -> Result<(u16, String)> {
     let made = rcgen::generate_simple_self_signed([name.to_owned()])?;
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
@@ -26,7 +26,7 @@ fn jwks_server(name: &str) -> Result<(u16, String)> {
     };
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
-    // Failed handshakes are part of the test.
+    // Ignore errors, because the test provokes failed TLS handshakes.
     thread::spawn(move || listener.incoming().flatten().map(serve).for_each(drop));
     Ok((port, made.cert.pem()))
 }

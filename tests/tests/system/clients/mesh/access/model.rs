@@ -5,7 +5,7 @@ use rand_chacha::ChaCha8Rng as Random;
 use regex::Regex;
 use serde_json::{Value, json};
 
-/// Partition, namespace and name.
+/// A service, as `[partition, namespace, name]`.
 pub(super) type Service = [&'static str; 3];
 
 pub(super) const CALLERS: [Service; 7] = [

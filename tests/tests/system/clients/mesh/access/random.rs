@@ -11,7 +11,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 const ROUNDS: usize = 8;
-/// Requests of each caller in each round.
+/// The number of requests per caller and round.
 const REQUESTS: usize = 12;
 
 #[test]

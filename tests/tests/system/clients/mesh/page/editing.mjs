@@ -443,5 +443,5 @@ async function identities(t) {
   assert.equal((await now()).Description, 'by somebody else');
 }
 
-/** Waits for the value of a field. */
+/** Waits until the form field that the selector `field` matches has `value`. */
 const holds = ({ page }, field, value) => page.waitForFunction((selector, wanted) => document.querySelector(selector)?.value === wanted, {}, field, value);

@@ -1,7 +1,7 @@
 // The code editor: what it highlights and reports, and what it leaves alone.
 import assert from 'node:assert/strict';
 
-/** Texts of each format, with the line of their first mistake, or 0. @type {Record<string, [string, number][]>} */
+/** Sample texts per format, each with the line of its first syntax error (0 if valid). @type {Record<string, [string, number][]>} */
 const SAMPLES = {
   JSON: [['\ufeff{"a": [1, null]}', 0], ['{\n"a": 1,\n}', 3], ['{\n"a": tru}', 2], ['// no\n1', 1], ['{}\n{}', 2]],
   YAML: [['\ufeffa: 1\n---\nb: !Ref c', 0], ['a: 1\na: 2', 2], ['a:\n\tb: 1', 2], ['a: "b', 1]],

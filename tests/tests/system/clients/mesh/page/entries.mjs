@@ -13,7 +13,7 @@ const entry = (t, Kind, Name, fields) => t.put('config?ns=mall', { Kind, Name, .
 /** @param {Tools} t @param {string} path */
 const stored = async (t, path) => (await fetch(new URL(`v1/config/${path}?ns=mall`, t.OPEN))).text();
 
-/** Edits the text, and asks for the plan. @param {Tools} t @param {string | RegExp} from @param {string} to */
+/** Edits the config entry's text, and requests the plan of the change. @param {Tools} t @param {string | RegExp} from @param {string} to */
 async function review(t, from, to) {
   await t.sees('Review changes');
   await t.write((await t.page.$eval('textarea', (area) => area.value)).replace(from, to));
@@ -62,7 +62,7 @@ async function agreement(t) {
   await t.everyLook('long-names');
 }
 
-/** A route that is not bound is found and repaired. @param {Tools} t */
+/** Uses the UI to find and fix a route that is not bound to its gateway. @param {Tools} t */
 async function repair(t) {
   await open(t, 'services/door/routing');
   await t.sees(/valid\s+http\s+8080[^]*not bound\s+mall\/basket[^]*no listener "htp"[^]*✓\s+bound\s+mall\/front/);

@@ -347,7 +347,7 @@ async function links(t) {
   await t.put('agent/service/deregister/uneasy', '');
 }
 
-/** Opens the page with a token for these rules, or without one. */
+/** Opens a UI page with a new token that has these ACL rules, or anonymously if there are none. */
 export async function as(t, rules, path) {
   const name = `rules-${Date.now()}`;
   let token = null;
@@ -380,7 +380,7 @@ async function partly(t) {
 }
 
 /**
- * Names begin with 0, so that lists show them without scrolling.
+ * Tests the UI during outages. Names begin with 0 so that they sort first and are visible without scrolling.
  * @param {object} t the helpers of `page.mjs`
  */
 export async function outages(t) {

@@ -400,7 +400,7 @@ pub(super) fn agent_self(client: &Client) -> Json {
 /// An xDS server, and the PEM of its CAs if it uses TLS.
 pub(super) type Xds = (XdsAddress, Option<String>);
 
-/// Envoy's bootstrap configuration.
+/// Generates Envoy's bootstrap configuration for `proxy`.
 pub(super) fn document(
     session: &mut Context<'_, '_>,
     client: &Client,

@@ -36,7 +36,7 @@ fn read(client: &Client, path: impl Into<Path>, query: Params) -> Result<Json, F
         .map_err(Failure::request("Error reading the mesh configuration"))
 }
 
-/// How a local source sends the request, and the upstream that it uses, if any.
+/// Returns the step that describes how a local caller sends the request, and the caller's matching upstream, if any.
 fn origin(client: &Client, call: &Call<'_>) -> Result<(Step, Json), Failure> {
     let source = call.source;
     let query = tenancy_params(source).flag("merge-central-config", true);
@@ -111,7 +111,7 @@ pub(super) fn trace_request(client: &Client, call: &Call<'_>) -> Result<Vec<Step
 fn intentions_of(client: &Client, destination: Service<'_>) -> Result<(Json, bool), Failure> {
     let query = tenancy_params(destination).with("by", "destination").with("name", destination.name);
     let intentions = read(client, "/v1/connect/intentions/match", query)?;
-    // No intention can name the partition `*`, so this source gets the default policy.
+    // No intention can name the partition `*`, so checking the source `*/*/*` reveals the default intention policy.
     let query = Params::new().with("source", "*/*/*").with("destination", destination.full_name());
     let default_allow = read(client, "/v1/connect/intentions/check", query)?["Allowed"] == true;
     let found = intentions.as_object().and_then(|o| o.values().next()).cloned();
@@ -143,7 +143,7 @@ fn evaluate(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step
     Ok(steps)
 }
 
-/// Whether the source can reach a target, and whether it has healthy instances.
+/// Checks that a discovery chain target is reachable from the caller and has healthy instances.
 fn inspect(client: &Client, target: &Json, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
     let (service, own, target_name) =
         (peers::of_target(target), call.source.partition, targets::name(target, call));
@@ -227,7 +227,7 @@ fn is_exported(
     Some(targets::is_exported(&all, service, kind, consumer))
 }
 
-/// The shadow counters of the proxy that `-envoy-admin-endpoint` names.
+/// Reports the dry-run counters (RBAC shadow rules) of the proxy at `-envoy-admin-endpoint`.
 pub(super) fn dry_run_counts(session: &Context<'_, '_>) -> Step {
     let Some(at) = session.flags.given("envoy-admin-endpoint") else {
         return Step::good(
@@ -242,7 +242,6 @@ pub(super) fn dry_run_counts(session: &Context<'_, '_>) -> Step {
     }
 }
 
-/// The parameters that select the namespace and partition of a service.
 fn tenancy_params(service: Service<'_>) -> Params {
     Params::new().with("ns", service.namespace).with("partition", service.partition)
 }

@@ -1,4 +1,4 @@
-//! Formats the findings.
+//! Formats the output of `connect explain`.
 
 use super::step::{Severity, Step};
 use crate::table::{columns, row};
@@ -8,7 +8,7 @@ pub(super) fn table(steps: &[Step]) -> String {
     columns(&rows)
 }
 
-/// The closing line, if a step blocks the request.
+/// The last line of the output, which names the first step that blocks the request. `None` if no step does.
 pub(super) fn blocker(steps: &[Step], source: &str, destination: &str) -> Option<String> {
     let first = steps.iter().find(|step| step.stops())?;
     Some(format!("\n{source} does not reach {destination}: {}", first.text))

@@ -1,4 +1,4 @@
-//! One finding about a request.
+//! A step in the output of `connect explain`: the result of one check on the request's path.
 
 /// How a finding affects the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

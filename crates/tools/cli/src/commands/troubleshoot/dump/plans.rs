@@ -1,4 +1,4 @@
-//! Reads the built-in proxy's `/config_dump`, which holds plans instead of Envoy's resources.
+//! Parses the built-in proxy's `/config_dump`, which uses that proxy's own format (plans) instead of Envoy resources.
 
 use super::{Dump, OUTBOUND_LISTENER, Upstream, list};
 use proxy_plan::{

@@ -32,7 +32,7 @@ pub(super) fn undetermined(permission: &Json, call: &Call<'_>) -> Option<Vec<&'s
         out.extend(each.is_none().then_some(name));
         each.is_none_or(|each| each.is_empty() || each.contains(&true))
     };
-    // The source is a service of the mesh, so it has a certificate.
+    // The caller is a mesh service with a client certificate, so it never matches `MutualTLS = false`.
     let met = permission["MutualTLS"] != false
         && matches_http(&permission["HTTP"], call)
         && check("IPs", "-source-ip", &|item| Some(within(item, given.source_ip?)))

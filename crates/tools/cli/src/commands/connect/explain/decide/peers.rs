@@ -64,7 +64,7 @@ pub(crate) fn imports(service: Service<'_>, peering: &Json, instances: &Json, ga
         )];
     }
     let import = match (instances.len(), healthy(instances)) {
-        // A router, splitter or resolver needs no instances of its own.
+        // Zero instances is not an error: the imported service may be only a router, splitter or resolver.
         (0, _) => {
             Step::good("import", format!("{name} is imported from {peer}, without instances of its own"))
         }
@@ -83,7 +83,7 @@ pub(crate) fn imports(service: Service<'_>, peering: &Json, instances: &Json, ga
     vec![import, gateway]
 }
 
-/// `rows` are the instances of the mesh gateways of `partition`.
+/// Checks that `partition` has a healthy mesh gateway. `rows` are its mesh gateway instances.
 pub(crate) fn local_gateways(rows: &[Json], partition: &str) -> Step {
     match (rows.len(), healthy(rows)) {
         (0, _) => {

@@ -72,7 +72,7 @@ pub(crate) fn foreign_peering(target: &Json, call: &Call<'_>) -> Option<Step> {
         .then(|| Step::bad("peering", format!("only partition {partition} can call {}", name(target, call))))
 }
 
-/// Whether a service of another partition is exported to the partition `own`.
+/// Reports whether a service of another partition is exported to the caller's partition, `own`.
 pub(crate) fn export(exported: bool, service: Service<'_>, own: &str) -> Step {
     let display_name = service.display_name(own);
     match exported {
