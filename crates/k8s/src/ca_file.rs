@@ -9,7 +9,7 @@ pub(crate) fn current(servers: &Servers) -> Result<Option<String>> {
     servers.ca_path().map(read).transpose()
 }
 
-/// A PEM bundle. A file without a certificate is an error, so that it never replaces a working bundle.
+/// Reads a PEM bundle. A file without a certificate is an error, so that it never replaces a working bundle.
 pub(crate) fn read(path: &str) -> Result<String> {
     let pem = api_client::text::text_file(path).map_err(Error::msg);
     let pem = pem.with_context(|| format!("reading the CA file {path}"))?;

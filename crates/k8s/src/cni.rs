@@ -52,7 +52,7 @@ pub(crate) struct Args {
     log_json: bool,
 }
 
-/// Runs the node agent until SIGTERM, and then takes the plugin out of the chain.
+/// Runs the node agent until SIGTERM, then removes its plugin from the node's CNI plugin chain.
 pub(crate) async fn run(args: Args) -> Result<()> {
     start_logs(&Log { level: args.log_level, json: args.log_json })?;
     let mut sandboxes = Sandboxes::new(args.netns_dir)?;

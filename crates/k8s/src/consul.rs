@@ -88,7 +88,7 @@ impl Consul {
         Ok(Self { servers, partition, credentials, tasks, session, logging_in: tokio::sync::Mutex::new(()) })
     }
 
-    /// The current token, after logging in if there is none yet.
+    /// Returns the current ACL token, logging in first if there is none.
     pub(crate) async fn token(&self) -> Result<SecretToken> {
         Ok(self.authenticated(None).await?.token.clone())
     }
@@ -112,7 +112,7 @@ impl Consul {
         self.send(&session, method, path, query, body, timeout).await
     }
 
-    /// Reads an object. A 404 gives `None`.
+    /// Sends a GET request and decodes the response. A 404 gives `None`.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         path: impl Into<Path>,
@@ -223,7 +223,7 @@ impl Consul {
         Ok(session)
     }
 
-    /// After a network failure, later requests go to the next host.
+    /// Sends a request to the current server. A network failure makes later requests fail over to the next host.
     async fn send(
         &self,
         session: &Session,

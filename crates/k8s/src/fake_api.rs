@@ -1,4 +1,4 @@
-//! A Kubernetes API for tests, served from a function.
+//! A fake Kubernetes API server for tests, backed by a handler function.
 
 use crate::{
     component::Context,

@@ -29,7 +29,7 @@ const MESH_DEBOUNCE: Duration = Duration::from_secs(1);
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-/// Never returns: a failure here must not stop injection and registration.
+/// Runs the Gateway API controller. Retries forever, because its failure must not stop injection and registration.
 pub(crate) async fn run(context: &Context) -> Result<()> {
     let mut backoff = BACKOFF;
     loop {

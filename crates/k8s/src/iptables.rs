@@ -1,4 +1,4 @@
-//! Installs traffic redirection in the network namespace of the thread that polls these futures.
+//! Installs the iptables rules for traffic redirection. They apply to the network namespace of the polling thread.
 
 use crate::program;
 use anyhow::{Context as _, Result};

@@ -12,7 +12,7 @@ pub(crate) const WATCH_SECONDS: u32 = 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Uses the kubeconfig, or else the pod's service account.
+/// Creates a Kubernetes client from the kubeconfig, or else from the pod's service account.
 pub(crate) async fn client() -> Result<kube::Client> {
     let mut config = kube::Config::infer().await.context("connecting to Kubernetes")?;
     config.connect_timeout = Some(CONNECT_TIMEOUT);

@@ -19,7 +19,7 @@ use tokio::{
 const LEASE_SECONDS: u16 = 15;
 /// How long the leader keeps working without a renewal. Shorter than the Lease duration, so that two leaders never overlap.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
-/// The pause between renewals, and between a standby's attempts.
+/// The pause between the leader's renewals of the Lease, and between a standby's attempts to acquire it.
 const INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -70,7 +70,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Publishes the time until which this replica may act as the leader.
+    /// Campaigns for the Lease, and publishes on `deadline` the time until which this replica may act as the leader.
     async fn run(mut self, deadline: watch::Sender<Option<Instant>>, shutdown: Shutdown) {
         let campaign = async {
             loop {

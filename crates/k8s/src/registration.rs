@@ -56,7 +56,7 @@ impl State {
     }
 }
 
-/// Runs until it is dropped. Fails only on invalid settings.
+/// Runs the controller that registers pods in the catalog, until cancelled. Fails only on invalid settings.
 pub(crate) async fn run(context: &Context, refused: &Refused) -> Result<()> {
     let _clear = ClearOnDrop(refused);
     let cluster_id = cluster_id(context).await;

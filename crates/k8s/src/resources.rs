@@ -1,7 +1,7 @@
-//! The custom resource controller: keeps config entries and external services equal to their resources.
+//! The custom resource controller: reconciles config entries and external services with their custom resources.
 //!
-//! Watches fill a [`Cache`] and mark scopes as due. One worker compares a whole scope at a time, so a missed event, a change
-//! made in Consul and a restart all take the same path.
+//! Watches fill a [`Cache`] and enqueue scopes. A scope is one Consul namespace's config entries, or all external services.
+//! One worker reconciles a whole scope at a time, which handles missed events, changes made in Consul and restarts alike.
 
 mod cache;
 mod entries;
@@ -38,7 +38,7 @@ const PACE: Pace = Pace {
     pause_max: Duration::from_secs(5),
     gap: Duration::from_secs(1),
 };
-/// The interval of the full comparison.
+/// The interval between full reconciliations.
 const RESYNC: Duration = Duration::from_secs(60);
 const CONCURRENCY: usize = 8;
 
@@ -57,7 +57,7 @@ struct Controller<'a> {
     manages_acls: bool,
 }
 
-/// Runs until it is dropped, unless a chart value is invalid.
+/// Runs the custom resource controller until cancelled. Fails if a chart value is invalid.
 pub(crate) async fn run(context: &Context) -> Result<()> {
     let install = &context.install;
     let configured: String = install.section("global.federation.primaryDatacenter")?;

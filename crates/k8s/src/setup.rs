@@ -46,7 +46,7 @@ enum Kind {
     Uninstall,
 }
 
-/// The clients of a job.
+/// The Kubernetes clients that a setup job uses.
 struct Cluster {
     kube: kube::Client,
     namespace: String,
@@ -55,7 +55,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Reads the plan, starts logging and connects to Kubernetes.
+    /// Reads the job's plan from `PRAETOR_SETUP`, starts logging and connects to Kubernetes.
     async fn start<Plan: DeserializeOwned>(tasks: &Tasks) -> Result<(Self, Plan)> {
         let text = std::env::var(VARIABLE).context(VARIABLE)?;
         let Job { namespace, labels, log, plan } = serde_json::from_str(&text).context(VARIABLE)?;

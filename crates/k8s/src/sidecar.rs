@@ -41,9 +41,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 struct Sidecar {
     pod: Pod,
     channel: Channel,
-    /// Set once the proxy has been started.
+    /// The client of the proxy's admin API, set once the proxy has been started.
     monitor: OnceLock<Monitor>,
-    /// Set with the monitor, if the proxy has an application.
+    /// The port of the application behind the proxy, if there is one. Set together with `monitor`.
     application_port: OnceLock<Option<u16>>,
     /// Triggered when the graceful shutdown begins.
     stopping: Shutdown,

@@ -24,7 +24,7 @@ pub(crate) use watcher::Config;
 
 #[derive(Debug)]
 pub(crate) enum Update<T> {
-    /// A complete list has replaced the `previous` objects.
+    /// A full list has replaced the cache's contents. `previous` holds the objects cached before.
     Listed { previous: Vec<T> },
     /// An object was created, modified or deleted. `old` and `new` may be equal.
     Changed { old: Option<T>, new: Option<T> },
@@ -33,7 +33,7 @@ pub(crate) enum Update<T> {
 }
 
 impl<T: PartialEq> Update<T> {
-    /// Whether the cache may differ from before.
+    /// Whether this update may have changed the cache's contents.
     pub(crate) fn is_change(&self) -> bool {
         match self {
             Self::Listed { .. } => true,
@@ -92,12 +92,12 @@ impl<T: Clone + Send + Sync> Cache<T> {
         Writer { store: store::Writer::default(), cache: self.clone() }
     }
 
-    /// Whether the first list is complete.
+    /// Whether the watch has completed its initial list.
     pub(crate) fn is_listed(&self) -> bool {
         self.0.get().is_some()
     }
 
-    /// One object. `namespace` is `None` for a cluster-scoped kind.
+    /// Looks up a cached object. `namespace` is `None` for a cluster-scoped kind.
     pub(crate) fn get(&self, namespace: Option<&str>, name: &str) -> Option<T> {
         let mut key = ObjectRef::new(name);
         key.namespace = namespace.map(str::to_owned);
@@ -170,7 +170,7 @@ pub(crate) fn is_not_installed(error: &watcher::Error) -> bool {
     )
 }
 
-/// A reduced object with the key by which the store finds it.
+/// The cached projection of a Kubernetes object, keyed by namespace and name.
 #[derive(Clone)]
 struct Entry<T> {
     namespace: Option<String>,
@@ -178,7 +178,7 @@ struct Entry<T> {
     value: T,
 }
 
-/// A store holds one kind, and uses only the namespace and the name.
+/// Only the namespace and name matter for lookups, because each reflector store holds a single kind.
 impl<T> Lookup for Entry<T> {
     type DynamicType = ();
 
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
     use k8s_openapi::api::core::v1::Secret;
 
-    /// A Secret `NAMESPACE/NAME` that is reduced to `value`.
+    /// Builds the Secret at `path` (`NAMESPACE/NAME`) whose cached projection is `value`.
     fn secret(path: &str, value: &str) -> Secret {
         let (namespace, name) = path.split_once('/').unwrap();
         let metadata = serde_json::json!({ "namespace": namespace, "name": name });

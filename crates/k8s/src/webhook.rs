@@ -28,7 +28,7 @@ struct State {
     kube: kube::Client,
     cluster: ArcSwapOption<Cluster>,
     cache: lookup::Cache,
-    /// Set once the webhook configuration trusts the certificate.
+    /// The webhook's TLS configuration, set once the MutatingWebhookConfiguration trusts its certificate.
     tls: ArcSwapOption<rustls::ServerConfig>,
     metrics: Metrics,
     refused: Refused,

@@ -48,7 +48,7 @@ use reader::Reader;
 use serde_json::json;
 use values::Values;
 
-/// The annotation and label of an injected pod.
+/// The key of the annotation and label that mark a pod as injected.
 const STATUS: &str = "connect-inject-status";
 /// The port of the sidecar's `/ready` endpoint. In a multi-port pod, proxy `i` uses this port plus `i`.
 const READY_PORT: u16 = 21000;
@@ -65,7 +65,7 @@ pub struct Injector {
     servers: Servers,
     namespaces: NamespaceMapping,
     log: Log,
-    /// `None` when ACLs are off.
+    /// The auth method that sidecars log in with. `None` when ACLs are off.
     auth_method: Option<String>,
     ca_bundle: String,
 }

@@ -89,13 +89,13 @@ impl Install {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Servers {
-    /// DNS names or IP addresses.
+    /// The servers' DNS names or IP addresses.
     pub hosts: Vec<String>,
     /// The port of the HTTP API, which is HTTPS with `tls`.
     pub http_port: u16,
     /// The gRPC port.
     pub grpc_port: u16,
-    /// Whether both ports use TLS.
+    /// Whether the HTTP and gRPC ports use TLS.
     #[serde(default)]
     pub tls: bool,
     /// The name to verify in the servers' certificates instead of the host.
@@ -107,7 +107,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// The CA certificate file, if it is in use.
+    /// The path of the CA certificate file, if one is set and TLS is on.
     pub fn ca_path(&self) -> Option<&str> {
         self.ca_file.as_deref().filter(|_| self.tls)
     }
@@ -133,7 +133,7 @@ pub struct Login {
 pub struct Log {
     /// The minimum log level.
     pub level: String,
-    /// Whether lines are JSON.
+    /// Whether to log in JSON format.
     pub json: bool,
 }
 
@@ -176,7 +176,7 @@ pub enum NamespaceMapping {
     /// Consul namespaces are off: everything is in `default`.
     #[default]
     Off,
-    /// Everything is in this namespace.
+    /// All Kubernetes namespaces map to this one Consul namespace.
     Single(String),
     /// Each Kubernetes namespace has a Consul namespace of its own.
     Mirror {

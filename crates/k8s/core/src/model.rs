@@ -25,7 +25,7 @@ impl Random {
     }
 }
 
-/// Runs one history per seed, and names the first seed that fails.
+/// Runs the randomised test `history` once per seed, and reports the first seed that fails.
 pub(crate) fn run(history: fn(Random)) {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let all = 0..number("PRAETOR_SIM_SEEDS").unwrap_or(SEEDS);
@@ -35,12 +35,12 @@ pub(crate) fn run(history: fn(Random)) {
     }
 }
 
-/// The objects of one kind by name, and one controller's watch of them.
+/// A simulated API server's objects of one kind, by name, with a controller's watch on them.
 pub(crate) struct Watched<T> {
     pub(crate) objects: BTreeMap<String, T>,
-    /// The events that the controller has not received, the latest first.
+    /// The watch events not yet delivered to the controller, newest first.
     pending: Vec<(String, Option<T>)>,
-    /// `None` until the first list.
+    /// The controller's cached view of the objects. `None` until the initial list.
     pub(crate) cache: Option<BTreeMap<String, T>>,
 }
 

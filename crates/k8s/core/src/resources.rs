@@ -51,7 +51,7 @@ pub enum Content {
     Peering(peering::Request),
 }
 
-/// A custom resource and its translation.
+/// A custom resource and the Consul object that it translates to.
 #[derive(Clone, Debug)]
 pub struct Resource {
     /// The resource's kind.
@@ -85,7 +85,7 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// Translates an object of this kind.
+    /// Decodes a custom resource of the given `kind` and translates its spec.
     pub fn read(kind: &'static Kind, object: &Value, install: &Install) -> Self {
         let manifest = Manifest::decode(object);
         let namespace = match manifest.metadata.namespace.as_str() {

@@ -31,9 +31,9 @@ pub struct Job<Plan> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SecretKey {
-    /// The Secret.
+    /// The name of the Secret.
     pub name: String,
-    /// The key.
+    /// The key within the Secret's data.
     pub key: String,
 }
 

@@ -26,7 +26,7 @@ pub const SHARED_DIR: &str = "/consul/connect-inject";
 pub const CA_BUNDLE_VOLUME: &str = "consul-connect-inject-ca-bundle";
 /// The mount path of the CA bundle volume.
 pub const CA_BUNDLE_DIR: &str = "/consul/ca-bundle";
-/// The key of the bundle in the ConfigMap.
+/// The ConfigMap key that holds the CA bundle.
 pub const CA_BUNDLE_KEY: &str = "ca.pem";
 /// The user and group of the sidecar. Its traffic is not redirected.
 pub const UID: u32 = 5995;
@@ -78,7 +78,7 @@ pub struct Settings {
     pub dns_domain: Option<String>,
     /// The Prometheus endpoint.
     pub metrics: Option<Metrics>,
-    /// The port of `GET /ready` on all addresses.
+    /// The port on which the sidecar serves `GET /ready`, bound on all addresses.
     pub ready_port: Option<u16>,
     /// The application's probes that the sidecar runs. Their listener ports are among the excluded inbound ports.
     #[serde(skip)]
@@ -109,7 +109,7 @@ pub enum MeshProxy {
 }
 
 impl MeshProxy {
-    /// The path of the chart value.
+    /// The path of the chart value that selects the proxy.
     pub const VALUE: &str = "global.meshProxy";
 
     fn is_auto(&self) -> bool {
@@ -121,13 +121,13 @@ impl MeshProxy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Redirect {
-    /// Inbound ports or port ranges.
+    /// Inbound ports or port ranges that bypass the proxy.
     pub exclude_inbound_ports: Vec<String>,
-    /// Outbound ports or port ranges.
+    /// Outbound ports or port ranges that bypass the proxy.
     pub exclude_outbound_ports: Vec<String>,
-    /// Outbound addresses or CIDR blocks.
+    /// Destination addresses or CIDR blocks that bypass the proxy.
     pub exclude_outbound_cidrs: Vec<String>,
-    /// User IDs.
+    /// User IDs whose outbound traffic bypasses the proxy.
     pub exclude_uids: Vec<String>,
 }
 
@@ -151,7 +151,7 @@ pub struct Metrics {
 pub struct MergedMetrics {
     /// The application's port.
     pub port: u16,
-    /// The application's path.
+    /// The HTTP path of the application's metrics.
     pub path: String,
     /// A loopback port that also serves the merged metrics.
     pub local_port: u16,
@@ -161,7 +161,7 @@ pub struct MergedMetrics {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct MetricsTls {
-    /// The certificate.
+    /// The path of the server certificate file.
     pub cert_file: String,
     /// The private key.
     pub key_file: String,
@@ -181,13 +181,13 @@ pub struct Lifecycle {
     pub startup_grace_seconds: u32,
     /// Whether inbound listeners are drained at shutdown.
     pub drain_listeners: bool,
-    /// Whether the kubelet stops the sidecar only after the application has exited.
+    /// Whether this is a native sidecar, which the kubelet stops only after the application has exited.
     pub native: bool,
     /// The loopback port of the startup and shutdown hooks.
     pub port: u16,
-    /// The hook that returns once the proxy is ready.
+    /// The HTTP path of the startup hook, which responds once the proxy is ready.
     pub startup_path: String,
-    /// The hook that stops the sidecar.
+    /// The HTTP path of the shutdown hook, which stops the sidecar.
     pub shutdown_path: String,
 }
 

@@ -29,7 +29,7 @@ pub struct Config {
     pub consul_node_name: String,
     /// Settings for registering Services at their Ingress address.
     pub ingress: IngressConfig,
-    /// The time between full comparisons.
+    /// The interval between full reconciliations with the catalog.
     #[serde(skip)]
     pub interval: Duration,
     default: bool,
@@ -55,7 +55,7 @@ pub struct Config {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct IngressConfig {
-    /// Whether a ClusterIP Service behind an Ingress is registered at the Ingress.
+    /// Whether a ClusterIP Service behind an Ingress is registered with the Ingress's address.
     pub enabled: bool,
     #[serde(rename = "loadBalancerIPs")]
     load_balancer_ips: bool,

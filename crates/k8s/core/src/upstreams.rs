@@ -9,7 +9,7 @@ pub const ANNOTATION: &str = "connect-service-upstreams";
 /// One explicit upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
-    /// The text before the first colon, from which environment variables are named.
+    /// The upstream as written in the annotation, up to the first colon. Environment variable names derive from it.
     pub written: String,
     /// The name of the service or prepared query.
     pub name: String,
@@ -27,7 +27,7 @@ pub struct Upstream {
     pub port: u16,
     /// The address of the local listener. `None` means `127.0.0.1`.
     pub bind_address: Option<IpAddr>,
-    /// `none`, `local` or `remote`.
+    /// The mesh gateway mode: `none`, `local` or `remote`.
     pub mesh_gateway_mode: Option<String>,
     /// The named port of the service. `None` means the default port.
     pub destination_port: Option<String>,

@@ -37,7 +37,7 @@ pub(crate) struct ReleaseArgs {
     release: Option<String>,
 }
 
-/// A kind of object: its API path and its plural.
+/// A Kubernetes resource type: its API path and plural name.
 #[derive(Clone, Copy)]
 pub(super) struct Kind<'a>(pub(super) &'a str, pub(super) &'a str);
 
@@ -116,7 +116,7 @@ impl Cluster {
         given.unwrap_or_else(|| self.client.default_namespace())
     }
 
-    /// One object, or `None` if it does not exist.
+    /// Fetches a Kubernetes object; `None` if it does not exist.
     pub(super) async fn get(
         &self,
         kind: Kind<'_>,

@@ -28,7 +28,7 @@ pub(super) fn print_json(value: &serde_json::Value) -> Result<()> {
     print(&serde_json::to_string_pretty(value)?)
 }
 
-/// Aligned columns. A cell may have several lines.
+/// Formats rows as a table with aligned columns. A cell may have several lines.
 pub(super) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut lines = vec![header.iter().map(|title| (*title).to_owned()).collect::<Vec<_>>()];
     for row in rows {

@@ -128,7 +128,7 @@ pub(super) async fn run(args: Args) -> Result<()> {
     }
 }
 
-/// The query of Envoy's `/logging` for the value of `-update-level`.
+/// Converts the value of `-update-level` into a query string for Envoy's `/logging` endpoint.
 fn log_query(value: &str) -> Result<String, String> {
     let per_logger = value.contains([':', ',']);
     for item in value.split(',') {
@@ -186,7 +186,7 @@ async fn running_pod(cluster: &Cluster, namespace: &str, name: &str) -> Result<P
     Ok(pod)
 }
 
-/// Prints the response of each proxy of the pod.
+/// Sends an admin API request to each proxy in the pod, and prints the responses.
 async fn relay(cluster: &Cluster, namespace: &str, name: &str, method: Method, path: &str) -> Result<()> {
     let pod = running_pod(cluster, namespace, name).await?;
     let proxies = pods::admin_ports(&pod);

@@ -1,4 +1,4 @@
-//! The init container's side: asks the node agent to install the pod's rules.
+//! The client with which the init container asks the CNI node agent to install the pod's iptables rules.
 
 use super::{connect_to_root, receive, send};
 use anyhow::{Context as _, Result, anyhow};
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How often the reason for waiting is logged.
+/// How often the init container logs why it is still waiting for the node agent.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Returns once the rules are in place. Waits for as long as the agent is absent, which keeps the pod from starting.
@@ -19,7 +19,7 @@ pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
     call_agent(Some(rules)).await
 }
 
-/// Whether the pod has its rules. Waits for the agent like [`install`].
+/// Whether the pod's redirection rules are installed. Waits for the node agent like [`install`].
 pub(crate) async fn is_applied() -> Result<bool> {
     Ok(call_agent(None).await? != Outcome::Absent)
 }

@@ -39,14 +39,14 @@ pub(super) struct Directories {
     root_dir: PathBuf,
 }
 
-/// The plugin's state on this node.
+/// Installs the CNI plugin on this node and tracks the installation's state.
 pub(super) struct Installer {
     directories: Directories,
     /// The result of the last attempt to test-run and install the plugin binary on the node.
     runs: Result<(), String>,
     retry_at: Instant,
     backoff: Backoff,
-    /// The last problem, which is logged once.
+    /// The last installation error, kept so that repeats are not logged.
     problem: Option<String>,
 }
 
@@ -71,7 +71,7 @@ impl Installer {
         self.problem = problem;
     }
 
-    /// Removes the plugin from all configurations. Its binary stays, because a runtime may call it to delete a running pod.
+    /// Removes the plugin from all CNI configurations. Its binary stays, as the runtime may still call it to delete a running pod.
     pub(super) fn unchain(&self) -> Result<()> {
         // Continue after a write error, so that the plugin is still removed from the other files.
         let mut outcome = self.remove_drop_ins();
@@ -150,7 +150,7 @@ struct Network {
     chain: Chain,
     /// The drop-in plugin directory, or `None` if the file lists the plugins.
     directory: Option<PathBuf>,
-    /// The binaries of the other plugins.
+    /// The binary names of the other CNI plugins in this network configuration.
     others: Vec<String>,
 }
 
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// A node on which the binary is installed, with all files in one directory.
+    /// A test node with the plugin binary installed and all files in one directory.
     struct Node(Installer);
 
     impl Node {

@@ -21,7 +21,7 @@ pub(crate) struct Args {
     iptables: bool,
 }
 
-/// Fails unless the agent completes a scan.
+/// The readiness probe: fails unless the node agent completes a scan of the pods' network namespaces.
 pub(crate) async fn run(args: Args) -> Result<()> {
     timeout(SCAN_TIMEOUT, scan())
         .await

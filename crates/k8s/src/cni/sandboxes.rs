@@ -44,10 +44,10 @@ struct Sandbox {
     identity: Identity,
 }
 
-/// The pods in which this agent has installed or found rules.
+/// The pod sandboxes in which this node agent has installed or found redirection rules.
 type Redirected = Arc<Mutex<BTreeSet<Sandbox>>>;
 
-/// The pods of this node.
+/// The network namespaces of the pods on this node.
 pub(super) struct Sandboxes {
     directory: PathBuf,
     /// The node's own network namespace, which the agent runs in and never changes.
@@ -60,7 +60,7 @@ pub(super) struct Sandboxes {
 }
 
 impl Sandboxes {
-    /// `directory` is where the container runtime mounts the namespaces.
+    /// `directory` is where the container runtime mounts the pods' network namespaces.
     pub(super) fn new(directory: PathBuf) -> Result<Self> {
         let node = identity(&fs::metadata("/proc/self/ns/net").context("reading the network namespace")?);
         Ok(Self {
@@ -150,7 +150,7 @@ impl Sandbox {
         })
     }
 
-    /// Runs `work`, and the commands that it starts, in this namespace.
+    /// Runs `work`, and any subprocess that it starts, in this pod's network namespace.
     async fn run<T: Send + 'static>(
         self,
         work: impl Future<Output = Result<T>> + Send + 'static,
@@ -203,7 +203,7 @@ pub(super) fn in_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Res
     })
 }
 
-/// Polls `work` on this thread, so that its commands start in this thread's namespace.
+/// Polls `work` on this thread, so that its subprocesses inherit this thread's network namespace.
 pub(super) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     Builder::new_current_thread().enable_all().build()?.block_on(work)
 }

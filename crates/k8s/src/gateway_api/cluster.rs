@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 type Updates = SelectAll<BoxStream<'static, (Kind, Update<Arc<Object>>)>>;
 
-/// The cluster's API, as it was at discovery.
+/// A Kubernetes client, with the kinds and versions that API discovery found.
 pub(super) struct Cluster {
     client: Client,
     /// The served API version of each kind. Empty if the Gateway API is not installed.
@@ -47,7 +47,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Whether a missing kind has appeared or, with `all`, whether any kind has changed.
+    /// Whether API discovery is stale: a missing kind is now served or, with `all`, any kind has changed.
     pub(super) async fn is_outdated(&self, all: bool) -> Result<bool> {
         if self.versions.is_empty() {
             return self.has_gateway_api().await;
@@ -96,7 +96,7 @@ impl Cluster {
         resource(kind, self.versions.get(&kind).unwrap_or(&"v1"))
     }
 
-    /// An empty `namespace` means the whole cluster.
+    /// An API handle for `kind` in `namespace`, or cluster-wide if `namespace` is empty.
     pub(super) fn api(&self, kind: Kind, namespace: &str) -> Api<DynamicObject> {
         match namespace {
             "" => Api::all_with(self.client.clone(), &self.resource(kind)),
@@ -144,7 +144,7 @@ impl Cache {
         self.0.values().all(watch_cache::Cache::is_listed)
     }
 
-    /// The objects for one reconciliation.
+    /// Snapshots the cached objects for one reconciliation.
     pub(super) fn snapshot(&self) -> Snapshot {
         let objects = self.0.values().filter_map(watch_cache::Cache::all).flatten();
         Snapshot {

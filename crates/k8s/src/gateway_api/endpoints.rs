@@ -59,7 +59,7 @@ pub(super) struct Caches {
 }
 
 impl Caches {
-    /// Nothing is requested before the stream is first polled.
+    /// Watches pods and EndpointSlices. No request is sent until the stream is first polled.
     pub(super) fn watch(&self, client: &Client) -> BoxStream<'static, Event> {
         let config = || Config::default().page_size(PAGE_SIZE);
         let pod = |pod: Pod| Arc::new(PodSummary::of(&pod));
@@ -74,7 +74,7 @@ impl Caches {
         self.pods.is_listed() && self.slices.is_listed()
     }
 
-    /// `None` until both kinds have been listed.
+    /// The cached pods and EndpointSlices; `None` until the initial list of both has completed.
     pub(super) fn endpoints(&self) -> Option<Endpoints> {
         Some(Endpoints { pods: self.pods.all()?, slices: self.slices.all()? })
     }

@@ -119,7 +119,7 @@ impl Pass<'_> {
         Ok(is_settled)
     }
 
-    /// Plans, and reads the CRDs and mesh names that the plan depends on.
+    /// Computes the plan, fetching the CRDs and mesh service names that it turns out to depend on.
     async fn plan(&mut self, now: &str) -> Result<Plan> {
         loop {
             let mut planned = plan(self.release, &self.snapshot, now);

@@ -27,7 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const PAGE_SIZE: u32 = 500;
 const CONCURRENCY: usize = 8;
 
-/// Runs until it is dropped, unless the release has no CA file.
+/// Maintains the CA bundle ConfigMaps until cancelled. Returns at once if the release has no CA file.
 pub(super) async fn run(context: &Context, cluster: &Mutex<Cluster>) {
     let Some(path) = context.install.servers.ca_path() else { return };
     let name = context.install.ca_bundle_name();

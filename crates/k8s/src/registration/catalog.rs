@@ -1,4 +1,4 @@
-//! Writes the changed pods to the catalog, and compares the whole catalog with the cluster at intervals.
+//! Writes changed pods to the catalog, and periodically reconciles the whole catalog with the cluster.
 
 use super::{BACKOFF, Refused, State};
 use crate::{
@@ -95,7 +95,7 @@ struct Writer<'a> {
     notices: mpsc::Sender<Notice>,
     ledger: Ledger,
     virtual_ips: VirtualIps,
-    /// Consul namespaces seen to exist since the last comparison.
+    /// The Consul namespaces confirmed to exist since the last full reconciliation.
     namespaces: BTreeSet<Str>,
     /// The number of consecutive passes whose writes failed.
     failures: u32,
@@ -191,7 +191,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// The inner error is the servers' reason for rejecting the batch.
+    /// Writes a batch of changes to the catalog. The inner error is the servers' reason for rejecting the batch.
     async fn write(&mut self, batch: &[Change]) -> Result<Result<(), String>> {
         let registrations = || batch.iter().filter_map(|change| change.registration.as_ref());
         let policy = self.context.install.login.is_some().then_some(CROSS_NAMESPACE_POLICY);
@@ -215,7 +215,7 @@ impl Writer<'_> {
         }))
     }
 
-    /// The results of a transaction, or the reason for its rejection.
+    /// Submits a transaction. Returns its results, or the servers' reason for rejecting it.
     async fn submit(&self, operations: &Value) -> Result<Result<Vec<Value>, String>> {
         let answer = self.context.consul.call(Method::PUT, "/v1/txn", &[], Some(operations), TIMEOUT).await?;
         if answer.status == 409 {

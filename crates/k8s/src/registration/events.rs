@@ -6,10 +6,10 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType, Recorder};
 use tokio::sync::mpsc;
 
-/// The API server rejects longer messages.
+/// The longest Event message that the API server accepts.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// Posts the notices one at a time, until their sender is gone.
+/// Posts each notice as a Kubernetes Event, one at a time, until the channel closes.
 pub(crate) async fn run(context: &Context, mut notices: mpsc::Receiver<Notice>) {
     while let Some(Notice { pod, warning, reason, mut message }) = notices.recv().await {
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));

@@ -1,4 +1,4 @@
-//! The translated resources, kept current by watches, and the scopes that are due for a comparison.
+//! The watch cache of translated custom resources, and the queue of pending reconciliations.
 
 use super::{backoff, objects};
 use crate::{
@@ -34,14 +34,14 @@ type Resources = watch_cache::Cache<Arc<Resource>>;
 struct State {
     /// The kinds whose initial list is complete. Only these are reconciled.
     kinds: BTreeMap<&'static str, Resources>,
-    /// The Consul namespaces of the last full comparison.
+    /// The Consul namespaces that existed at the last full reconciliation.
     namespaces: BTreeSet<String>,
     history: History,
     /// The names of the orphaned entries that were last logged, by namespace and kind.
     unclaimed: BTreeMap<(String, &'static str), Vec<String>>,
-    /// Scopes in which a spec or a stored entry has changed.
+    /// The scopes queued for reconciliation because a resource's spec or a stored config entry changed.
     due: BTreeSet<Scope>,
-    /// Scopes in which only a status or metadata has changed.
+    /// The scopes in which only a resource's status or metadata has changed.
     touched: BTreeSet<Scope>,
 }
 
@@ -94,12 +94,12 @@ impl Cache {
         Some(resources)
     }
 
-    /// The Consul namespaces in which resources have entries.
+    /// The Consul namespaces that hold config entries of custom resources.
     pub(super) fn used_namespaces(&self) -> BTreeSet<String> {
         self.state.lock().namespaces_of(Resource::needs_listing)
     }
 
-    /// Whether the servers had this namespace at the last full comparison.
+    /// Whether this Consul namespace existed at the last full reconciliation.
     pub(super) fn has_namespace(&self, name: &str) -> bool {
         self.state.lock().namespaces.contains(name)
     }
@@ -132,7 +132,7 @@ impl Cache {
         self.due.notify_one();
     }
 
-    /// Marks every scope as due, given the Consul namespaces that exist.
+    /// Enqueues a full reconciliation. `namespaces` lists the Consul namespaces that exist.
     pub(super) fn mark_all(&self, namespaces: impl Iterator<Item = String>) {
         let state = &mut *self.state.lock();
         state.namespaces = namespaces.collect();

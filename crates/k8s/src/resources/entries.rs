@@ -108,7 +108,7 @@ impl Controller<'_> {
         query
     }
 
-    /// The entries of all kinds. A namespace that does not exist has none.
+    /// Lists the config entries of all kinds in a Consul namespace. Empty if the namespace does not exist.
     async fn list(&self, namespace: &str, replicated: bool) -> Result<Vec<Stored>> {
         let listed = self.read("/v1/config/".into(), &self.query(namespace, replicated)).await;
         let listed = listed
@@ -241,7 +241,7 @@ impl Controller<'_> {
         Ok(())
     }
 
-    /// Marks a namespace as due whenever one of its entries changes in the local datacenter.
+    /// Enqueues a namespace for reconciliation whenever one of its config entries changes in the local datacenter.
     pub(super) async fn watch_entries(&self) {
         let mut watched = BTreeSet::new();
         let mut queries = FuturesUnordered::new();

@@ -64,7 +64,7 @@ impl Controller<'_> {
         let recorded = resource.status.registered.clone();
         let settled = match &wanted {
             Some(instance) => resource.synced() && wanted == recorded && self.exists(instance).await?,
-            // An invalid edit leaves the instance as it was.
+            // An edit that makes the spec invalid leaves the registered instance unchanged.
             None => !resource.deleting && (wins || recorded.is_none()),
         };
         if settled {
@@ -114,7 +114,7 @@ impl Controller<'_> {
         Ok(outcome == Outcome::Written)
     }
 
-    /// Only existence is compared, because an external monitor updates the instance's check.
+    /// Whether the instance is in the catalog. Its content is not compared, because an external monitor updates its check.
     async fn exists(&self, instance: &Instance) -> Result<bool> {
         let Instance { datacenter, partition, namespace, node, service_id, .. } = instance.clone();
         let query = [("dc", datacenter), ("partition", partition), ("ns", namespace)];

@@ -32,7 +32,7 @@ use tokio::{
 const RESYNC: Duration = Duration::from_secs(10);
 /// The minimum time between passes. Each pass writes the status, which triggers another pass.
 const GAP: Duration = Duration::from_secs(1);
-/// The timeout of one resource's step, which may dial the peer.
+/// The timeout for reconciling one peering resource, which may involve dialling the peer.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
@@ -41,7 +41,7 @@ struct TokenResponse {
     peering_token: String,
 }
 
-/// Runs until it is dropped.
+/// Runs the peering controller until cancelled.
 pub(super) async fn run(context: &Context, release: &str) {
     let changed = Notify::new();
     let watches = PEERING_KINDS.map(|kind| watch_kind(context, kind, &changed));
@@ -57,7 +57,7 @@ pub(super) async fn run(context: &Context, release: &str) {
     tokio::join!(futures_util::future::join_all(watches), work);
 }
 
-/// Signals every change to a resource of this kind. Failures are left to the periodic pass to report.
+/// Notifies `changed` whenever a resource of `kind` changes. Errors are left for the periodic reconciliation to report.
 async fn watch_kind(context: &Context, kind: &Kind, changed: &Notify) {
     let api = objects::custom(context, kind, "");
     let mut updates = Cache::default().watch(api, Config::default(), Backoff::ByCaller, drop);
@@ -153,14 +153,14 @@ async fn apply(context: &Context, release: &str, resource: &Resource) -> Result<
     Ok(Some(Outcome::Written))
 }
 
-/// The Secrets in the namespace of a resource.
+/// Access to the peering token Secrets in a resource's namespace.
 struct TokenSecrets<'a> {
     api: Api<Secret>,
     resource: &'a Resource,
 }
 
 impl TokenSecrets<'_> {
-    /// Empty if the spec is invalid.
+    /// The name of the token Secret. Empty if the resource's spec is invalid.
     fn name(&self) -> &str {
         self.resource.peering().map_or("", |request| &request.secret_name)
     }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use types::names::DEFAULT;
 
-/// How long the servers may take to start. Volumes and images can be slow.
+/// How long to wait for the servers to start. Provisioning volumes and pulling images can be slow.
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// The accessor ID of the anonymous token.
 const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
@@ -80,7 +80,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Reads a policy or role. A secondary asks the primary, because its own replica may lag.
+    /// Reads an ACL policy or role by name. A secondary datacenter queries the primary, because ACL replication may lag.
     async fn find<T: DeserializeOwned>(&self, route: &str, name: &str) -> Result<Option<T>> {
         let query: Vec<_> =
             self.plan.primary.iter().map(|primary| ("dc", primary.datacenter.clone())).collect();

@@ -7,7 +7,7 @@ use k8s_core::setup::federation::{Federation, Gateway, server_config};
 use std::time::Duration;
 use types::names::DEFAULT;
 
-/// How long a gateway may take to get its address. Load balancers can be slow.
+/// How long to wait for a mesh gateway to get its WAN address. Provisioning a load balancer can be slow.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) async fn run((cluster, plan): (Cluster, Federation)) -> Result<()> {

@@ -13,12 +13,12 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// New Secrets get `labels`.
+    /// A client for the Secrets in `namespace`. The Secrets that it creates get `labels`.
     pub(super) fn new(kube: kube::Client, namespace: &str, labels: BTreeMap<String, String>) -> Self {
         Self { api: Api::namespaced(kube, namespace), labels }
     }
 
-    /// The value of a key, unless it is missing or blank.
+    /// Reads the value of a Secret key; `None` if it is missing or blank.
     pub(super) async fn find(&self, at: &SecretKey) -> Result<Option<String>> {
         let secret =
             self.api.get_opt(&at.name).await.with_context(|| format!("reading Secret {}", at.name))?;
@@ -27,18 +27,18 @@ impl Secrets {
         Ok(Some(text).filter(|text| !text.trim().is_empty()))
     }
 
-    /// The value of a key that must exist.
+    /// Reads the value of a Secret key, and fails if it is missing or blank.
     pub(super) async fn read(&self, at: &SecretKey) -> Result<String> {
         self.find(at).await?.with_context(|| format!("{at} is missing or empty"))
     }
 
-    /// The ACL token at a key, or the anonymous token for `None`.
+    /// Reads an ACL token from the Secret key `at`. Returns the anonymous token if `at` is `None`.
     pub(super) async fn token(&self, at: Option<&SecretKey>) -> Result<SecretToken> {
         let Some(at) = at else { return Ok(SecretToken::default()) };
         Ok(SecretToken::new(self.read(at).await?.trim()))
     }
 
-    /// Sets keys of a Secret in one write, and creates it if needed. Its other keys stay.
+    /// Sets keys of a Secret in one write, creating the Secret if needed. Other keys are preserved.
     pub(super) async fn write(&self, name: &str, values: &[(&str, &str)]) -> Result<()> {
         let existing = self.api.get_opt(name).await.with_context(|| format!("reading Secret {name}"))?;
         let mut secret = existing.clone().unwrap_or_default();

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const FINALIZER: &str = "finalizers.consul.hashicorp.com";
 const GROUPS: [&str; 2] = ["consul.hashicorp.com", "gateway.networking.k8s.io"];
-/// Selects the GatewayClass that the controller creates.
+/// The label selector of the GatewayClass that the controller creates.
 const MANAGED_CLASS: &str = "gateway.consul.hashicorp.com/managed=true";
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Objects per list request.
@@ -117,7 +117,7 @@ mod tests {
 
     const PAST: &str = "2001-01-01T00:00:00Z";
 
-    /// Runs the job beside one controller pod. Returns its error and the kinds that it patched.
+    /// Runs the uninstall job in a fake cluster with one controller pod. Returns the job's error and the kinds that it patched.
     async fn uninstall(
         grace_end: Option<&'static str>,
         failing: &'static str,

@@ -148,7 +148,7 @@ pub(super) async fn sockets() -> Sockets {
     Sockets(read("/proc/net/tcp").await + &read("/proc/net/tcp6").await)
 }
 
-/// The body of a 200 response from a port in the pod.
+/// Sends an HTTP request to a port in the pod, and returns the body. Any status but 200 is an error.
 pub(super) async fn fetch(method: &str, address: SocketAddr, path: &str) -> Result<String, String> {
     let url = format!("http://{address}/{}", path.trim_start_matches('/'));
     let request = Request {

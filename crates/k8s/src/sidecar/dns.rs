@@ -1,4 +1,4 @@
-//! The DNS proxy: the servers answer for the mesh's domain, and the pod's other name servers for everything else.
+//! The sidecar's DNS proxy. Sends queries in the mesh's domain to the servers, and the rest to the pod's other name servers.
 
 use super::{Sidecar, listen, pod};
 use anyhow::{Context as _, Result, anyhow};
@@ -29,7 +29,7 @@ use tonic_prost::ProstCodec;
 
 /// The maximum number of in-flight UDP queries, counted separately for the mesh domain and for other names. Excess queries fail.
 const QUERIES_MAX: usize = 256;
-/// The timeout for the servers, and for each name server. Resolvers usually give up after 5 s.
+/// The query timeouts for the Consul servers and for each other name server. Resolvers usually give up after 5 s.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(4);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a TCP client may take to send a query or read a response.
@@ -80,7 +80,7 @@ impl Query {
     }
 }
 
-/// Listens on UDP and TCP, if the settings name a domain.
+/// Starts the DNS proxy on UDP and TCP, if `dns_domain` is set.
 pub(super) async fn start(sidecar: &Arc<Sidecar>) -> Result<()> {
     let Some(domain) = sidecar.pod.settings.dns_domain.clone() else { return Ok(()) };
     let name_servers = other_name_servers(&pod::read("/etc/resolv.conf")?);
@@ -118,7 +118,7 @@ impl Resolver {
         }
     }
 
-    /// Any error ends the connection.
+    /// Answers the DNS queries on one TCP connection. Any error closes the connection.
     async fn serve_tcp(&self, mut stream: TcpStream) -> io::Result<()> {
         while let Some(query) =
             self.parse(timeout(TCP_TIMEOUT, read_message(&mut stream)).await??, Protocol::Tcp)
@@ -129,7 +129,7 @@ impl Resolver {
         Ok(())
     }
 
-    /// `None` if the packet is not a query.
+    /// Parses a DNS packet; `None` if it is not a query.
     fn parse(&self, packet: Vec<u8>, protocol: Protocol) -> Option<Query> {
         let message =
             Message::from_vec(&packet).ok().filter(|m| m.metadata.message_type == MessageType::Query)?;
@@ -207,7 +207,7 @@ async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()>
     stream.write_all(&[&length.to_be_bytes(), message].concat()).await
 }
 
-/// Sends tonic's calls over the sidecar's channel, with the pod's token.
+/// A tonic transport that sends calls over the sidecar's gRPC channel, with the pod's ACL token.
 struct Transport(Arc<Sidecar>);
 
 impl GrpcService<Body> for Transport {

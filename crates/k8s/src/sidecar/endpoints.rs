@@ -26,11 +26,11 @@ enum Endpoint {
     Ready,
     Hooks,
     Metrics,
-    /// The probe at this position in the settings.
+    /// The listener for the application probe at this index of `Settings::probes`.
     Probe(usize),
 }
 
-/// Binds the ports that the settings name.
+/// Starts the sidecar's HTTP endpoints on their configured ports.
 pub(super) async fn start(sidecar: &Arc<Sidecar>) -> Result<()> {
     let settings = &sidecar.pod.settings;
     let ports = [

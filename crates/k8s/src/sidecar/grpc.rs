@@ -71,7 +71,7 @@ impl Channel {
         Ok(Self { servers, tasks: pod.tasks.clone(), connection: Mutex::new(None) })
     }
 
-    /// Sends a call with the token, after connecting if necessary.
+    /// Sends a gRPC request with the ACL `token`, connecting first if necessary.
     pub(super) async fn send(
         &self,
         mut request: Request<Body>,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 pub(super) struct Failures(Mutex<Option<(Instant, String)>>);
 
 impl Failures {
-    /// Records the outcome of a request. A success ends the outage.
+    /// Records the outcome of a request to the servers. An error starts or continues an outage; `None` ends it.
     pub(super) fn record(&self, error: Option<String>) {
         let mut current = self.0.lock();
         let since = current.as_ref().map_or_else(Instant::now, |(since, _)| *since);

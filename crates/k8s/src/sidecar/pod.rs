@@ -21,7 +21,7 @@ use std::{
 };
 use types::{SecretToken, names::DEFAULT};
 
-/// Overrides the shared directory, to run outside a pod.
+/// The environment variable that overrides the shared volume's path, for running outside a pod.
 const DIRECTORY_VARIABLE: &str = "PRAETOR_SIDECAR_DIR";
 const CA_FILE: &str = "consul-ca.pem";
 const REDIRECTION_FILE: &str = "redirection.json";
@@ -92,7 +92,7 @@ impl Pod {
         Ok(ca_file::current(&self.settings.servers)?.map(|pem| fingerprints(&pem)).unwrap_or_default())
     }
 
-    /// Writes `proxyid`, or `proxyid-<service>` in a multi-port pod.
+    /// Writes the proxy's service ID to the shared volume, as `proxyid` or, in a multi-port pod, `proxyid-<service>`.
     pub(super) fn share_proxy_id(&self, id: &str) -> Result<()> {
         let name =
             self.settings.service.as_ref().map_or("proxyid".to_owned(), |name| format!("proxyid-{name}"));

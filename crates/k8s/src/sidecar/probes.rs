@@ -18,7 +18,7 @@ const LOOPBACK: &str = "127.0.0.1";
 /// The maximum number of response body bytes that a probe reads, as in the kubelet.
 const BODY_BYTES_MAX: usize = 10 << 10;
 
-/// 200 if the probe succeeds; otherwise the application's error status, or 503.
+/// Runs a probe and returns the status for the kubelet: 200 on success, otherwise the application's error status or 503.
 pub(super) async fn run(probe: &Probe) -> StatusCode {
     let limit = Duration::from_secs(probe.timeout_seconds.into());
     match timeout(limit, attempt(probe)).await.context("timed out").and_then(|outcome| outcome) {

@@ -17,7 +17,7 @@ use k8s_core::{
 pub(super) struct Redirection(Exclusions);
 
 impl Redirection {
-    /// `None` if the pod's traffic is not redirected.
+    /// Parses the pod's redirection settings; `None` if its traffic is not redirected.
     pub(super) fn new(pod: &Pod) -> Result<Option<Self>> {
         let Some(settings) = &pod.settings.redirect else { return Ok(None) };
         Ok(Some(Self(Exclusions::parse(settings)?)))
@@ -31,7 +31,7 @@ impl Redirection {
         }
     }
 
-    /// Returns once the rules are in place.
+    /// Installs the pod's iptables rules, and returns once they are in effect.
     pub(super) async fn apply(self, pod: &Pod, proxy: &Proxy) -> Result<()> {
         ensure!(
             proxy.ipv4().is_some(),

@@ -19,7 +19,7 @@ const PACE: Pace = Pace {
     pause_max: Duration::from_secs(2),
     gap: Duration::from_millis(100),
 };
-/// How often an unchanged reason for waiting is logged again.
+/// How often to repeat the log message that says why the pod is still waiting for its registration.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 /// The minimum and maximum time between two checks of a running sidecar.
 const CHECK_GAP: Duration = Duration::from_secs(1);

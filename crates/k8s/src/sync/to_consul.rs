@@ -53,13 +53,13 @@ struct Reconciler<'a> {
     context: &'a Context,
     config: &'a Config,
     caches: &'a Caches,
-    /// The identity of this cluster.
+    /// The ID of this cluster, which marks the catalog instances that it owns.
     owner: String,
-    /// The cached copy of the sync node.
+    /// A cache of the instances registered on the catalog node for synced Services.
     registered: Instances,
-    /// Writes that the servers refused, and why. They are tried again when they change or at the next full comparison.
+    /// Instances that the servers rejected, with the reason. Retried when the instance changes or at the next full reconciliation.
     refused: BTreeMap<(String, String), (Instance, String)>,
-    /// The problems that already have an Event.
+    /// The sync error of each Service that has already been posted as a Kubernetes Event.
     reported: BTreeMap<Origin, String>,
 }
 
@@ -220,7 +220,7 @@ impl Reconciler<'_> {
         self.refused.insert(change.instance.key(), (change.instance.clone(), reason));
     }
 
-    /// Logs each new problem and posts it as an Event on its Service.
+    /// Logs each new sync error and posts it as an Event on the affected Service.
     async fn report(&mut self, mut problems: BTreeMap<Origin, String>) {
         let mut unposted = Vec::new();
         for (origin, problem) in &problems {
@@ -271,7 +271,7 @@ async fn read_node(consul: &Consul, node: &str) -> Result<Instances> {
     Ok(catalog::registered(services.flatten().unwrap_or_default(), checks.flatten().unwrap_or_default()))
 }
 
-/// The inner error is the servers' reason for refusing the content of the transaction.
+/// Submits `batch` as one transaction. The inner error is the servers' reason for rejecting its content.
 async fn transact(consul: &Consul, batch: &[Change]) -> Result<Result<(), String>> {
     let operations = batch.iter().flat_map(|change| &change.operations).cloned().collect();
     let answer = consul.call(Method::PUT, "/v1/txn", &[], Some(&operations), TIMEOUT).await?;

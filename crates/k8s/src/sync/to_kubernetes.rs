@@ -81,7 +81,7 @@ enum Write {
     Delete(ObjectMeta),
 }
 
-/// Returns whether every write succeeded.
+/// Creates, updates and deletes the Services in `plan`. Returns whether every write succeeded.
 async fn apply(api: &Api<Service>, plan: Plan) -> bool {
     let writes = (plan.create.into_iter().map(|service| Write::Create(Box::new(service))))
         .chain(plan.update.into_iter().map(|(meta, target)| Write::Update(meta, target)))

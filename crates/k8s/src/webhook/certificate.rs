@@ -1,4 +1,4 @@
-//! Keeps the certificate in its Secret, and its CA in the webhook configuration.
+//! Maintains the webhook's TLS certificate in a Secret, and its CA in the webhook configuration.
 //!
 //! Every replica runs this. Each write is conditional on the version that was read, and the configuration is read
 //! before the Secret, so a replica cannot replace a newer bundle with an older one.
@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::timeout};
 
-/// The interval of checks when no change is reported.
+/// How often the webhook certificate is reconciled when no watch event arrives.
 const RESYNC: Duration = Duration::from_secs(30);
 const GROUP: &str = "admissionregistration.k8s.io";
 const KIND: &str = "MutatingWebhookConfiguration";
@@ -54,7 +54,7 @@ struct Keeper {
     secrets: Api<Secret>,
     secret: String,
     release: String,
-    /// The names in the certificate.
+    /// The DNS SANs of the webhook certificate.
     names: Vec<String>,
     served: Option<Issued>,
 }
@@ -138,7 +138,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// The certificate in the Secret, which is first created or renewed if necessary.
+    /// Loads the webhook certificate from its Secret, first issuing or renewing it if necessary.
     async fn load(&self, configuration: &DynamicObject, now: u64) -> Result<Issued> {
         let Some(mut secret) = self.secrets.get_opt(&self.secret).await? else {
             let issued = Issued::new(&self.names, self.served.as_ref(), now)?;
@@ -185,7 +185,7 @@ impl Keeper {
     }
 }
 
-/// Whether another replica wrote first. Its write triggers the next check.
+/// Whether `error` is a write conflict with another replica. That replica's write triggers the next reconciliation.
 fn lost_race(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == 409)
 }

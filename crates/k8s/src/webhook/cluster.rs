@@ -8,7 +8,7 @@ use k8s_core::inject::{Cluster, Resolver};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// How soon a rotated CA or an upgraded API server is noticed.
+/// How often the CA certificate and the API server's version are re-read.
 const REFRESH: Duration = Duration::from_secs(60);
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 

@@ -1,4 +1,4 @@
-//! Reads the problems of the servers' disks for `praetor k8s status`, which has no ACL token.
+//! Fetches the servers' disk problems on behalf of `praetor k8s status`, which has no ACL token of its own.
 
 use crate::consul::Consul;
 use serde::Deserialize;

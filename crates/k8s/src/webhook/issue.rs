@@ -22,23 +22,23 @@ const DAY: u64 = 24 * 60 * 60;
 const LIFETIME: u64 = 365 * DAY;
 /// The remaining validity at which a certificate is renewed.
 const RENEW_BEFORE: u64 = 120 * DAY;
-/// Allows for clock skew.
+/// Seconds by which certificates are backdated, to allow for clock skew.
 const BACKDATE: u64 = 60 * 60;
 /// Seconds between publishing a new CA bundle and serving the new certificate, so that API servers can load the bundle.
 const PROPAGATION: u64 = 20;
 const PEM_END: &str = "-----END CERTIFICATE-----\n";
 
-/// The contents of the Secret, in PEM.
+/// The webhook's certificate, key and CA bundle in PEM, as stored in its Secret.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Issued {
-    /// The CA of the certificate, then the previous CA.
+    /// The CA bundle: the CA that signed `certificate`, followed by the previous CA.
     pub(super) bundle: String,
     pub(super) certificate: String,
     pub(super) key: String,
 }
 
 impl Issued {
-    /// A new certificate for `names`, whose bundle still trusts `previous`.
+    /// Issues a certificate for `names`. Its CA bundle also includes the CA of `previous`.
     pub(super) fn new(names: &[String], previous: Option<&Self>, now: u64) -> Result<Self> {
         let params = |names: &[String], common_name: String| {
             let mut params = CertificateParams::new(names)?;
@@ -67,7 +67,7 @@ impl Issued {
         })
     }
 
-    /// Fails with the reason if the certificate must be replaced.
+    /// Checks that the certificate is valid for `names` and not due for renewal. The error says why it must be replaced.
     pub(super) fn check(&self, names: &[String], now: u64) -> Result<()> {
         self.server_config()?;
         self.verify(&self.bundle, names, now)?;

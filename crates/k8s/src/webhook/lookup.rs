@@ -34,7 +34,7 @@ struct Listing<T> {
     expiry: Instant,
 }
 
-/// Reads from the namespace of one pod.
+/// Looks up Kubernetes objects in the namespace of the pod under admission.
 pub(super) struct Lookup<'a> {
     kube: &'a kube::Client,
     cache: &'a Cache,
@@ -71,7 +71,7 @@ impl<'a> Lookup<'a> {
         Ok(annotations.text("service-name").map(str::to_owned))
     }
 
-    /// The ResourceQuotas and LimitRanges. A failure is only logged, because the API server enforces them itself.
+    /// Lists the namespace's ResourceQuotas and LimitRanges. A failure is only logged, as the API server enforces them anyway.
     pub(super) async fn quotas(&self) -> Option<Quotas> {
         let read = async {
             let all = ListParams::default();

@@ -132,7 +132,7 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
     } else if let Some(adapted) = adapt_added(state, &target, &lookup).await {
         adapted
     } else {
-        // A misspelt `connect-inject` may be why the pod is not selected.
+        // Warn about unknown annotations here too: a misspelt `connect-inject` may be why the pod is not injected.
         let mut warnings = unknown_keys(&pod);
         if is_injected(&pod) && !has_sidecar(&pod) {
             warnings.push(format!(

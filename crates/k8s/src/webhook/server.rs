@@ -33,7 +33,7 @@ use tokio_rustls::TlsAcceptor;
 /// The maximum number of connections per listener. Excess connections wait in the backlog.
 const CONNECTIONS_MAX: u32 = 1024;
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// The API server itself accepts objects of up to 3 MiB.
+/// The largest AdmissionReview accepted. It must exceed the API server's own limit of 3 MiB per object.
 const BODY_BYTES_MAX: u32 = 4 << 20;
 /// The maximum total size of the request bodies in flight.
 const BODIES_BYTES_MAX: usize = 32 << 20;
@@ -59,7 +59,7 @@ struct Server {
     body_bytes: Semaphore,
 }
 
-/// Starts both listeners and returns the webhook's address.
+/// Starts the webhook listener and the listener for probes and metrics. Returns the webhook's address.
 pub(super) async fn start(state: &Arc<State>, tasks: &Tasks) -> Result<SocketAddr> {
     let webhook = bind("PRAETOR_WEBHOOK_ADDR", 8080).await?;
     let probes = bind("PRAETOR_HEALTH_ADDR", 9445).await?;

@@ -54,7 +54,7 @@ struct ImportDecision {
 pub struct Defaults {
     /// The default policy: whether access is allowed when no rule matches. It never applies to the `acl` resource.
     pub allow: bool,
-    /// Reading all keys below a prefix needs the level `list`.
+    /// Whether recursive KV reads require the `list` access level.
     pub lists_keys: bool,
 }
 
@@ -238,7 +238,7 @@ impl Authorizer {
         self.all || self.defaults.allow
     }
 
-    /// Whether reading all keys below a prefix needs the level `list`.
+    /// Whether recursive KV reads require the `list` access level.
     pub fn lists_keys(&self) -> bool {
         self.defaults.lists_keys
     }
@@ -385,7 +385,7 @@ impl Authorizer {
         allows(&Tenancy::new(partition, "\0")) && !self.anywhere(Some(partition), |tenancy| !allows(tenancy))
     }
 
-    /// Whether the token has this level of an unlabelled resource in any namespace of any partition.
+    /// Whether the token has `level` access to an unlabelled resource, such as `acl`, in at least one namespace of any partition.
     pub(crate) fn allows_anywhere(&self, resource: Resource, level: Level) -> bool {
         self.anywhere(None, |tenancy| self.allows(resource, level, tenancy, None))
     }

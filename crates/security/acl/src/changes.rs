@@ -1,4 +1,4 @@
-//! Answers change queries. A delta reveals nothing that the caller could not have read in the listing.
+//! Answers incremental change queries under ACLs. A delta reveals nothing that the caller could not read in the full listing.
 
 use crate::{
     caller::Caller,

@@ -121,7 +121,7 @@ impl<'a> Exports<'a> {
         importer(caller, query).map(|to| Self { store, caller, to })
     }
 
-    /// `None` if the caller may not read exports.
+    /// The caller's view of the services exported to its partition; `None` if it may not read them.
     pub(crate) fn of(store: &'a Store, caller: &'a Caller) -> Option<Self> {
         caller.rights.partition().filter(|home| imports(caller, home)).map(|to| Self { store, caller, to })
     }

@@ -27,7 +27,7 @@ pub(crate) fn current_read(query: &HistoryQuery) -> Option<Query> {
     }
 }
 
-/// Removes the rows that the caller may not read, and returns whether there were any.
+/// Removes the KV history rows that the caller may not read. Returns whether any were removed.
 pub(crate) fn keep_history(caller: &Caller, query: &Query, rows: &mut HistoryRows) -> bool {
     match rows {
         HistoryRows::Prefixes(rows) => retain(rows, |row| sees_prefix(caller, &row.tenancy, &row.prefix)),

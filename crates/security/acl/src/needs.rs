@@ -180,7 +180,7 @@ fn peering_need(query: &PeeringQuery) -> Need {
             let tenancy = Tenancy::new(partition, &service.namespace);
             Need::Named(Permission::named(Resource::Service, Level::Write, &tenancy, &service.name))
         }
-        // Any proxy needs the roots of its upstreams' peers.
+        // Proxies may read trust bundles too, because they need the CA roots of the peers that host their upstreams.
         PeeringQuery::TrustBundles { service: None, .. } => Need::OrProxy(of(Resource::Mesh, Level::Read)),
     }
 }
@@ -415,7 +415,7 @@ fn sees_name(
         || exports.is_some_and(|e| e.service(tenancy, service))
 }
 
-/// Decides which instances of a result the caller sees.
+/// Returns a predicate for the service instances in a query result that the caller may read.
 fn instance_filter(
     caller: &Caller,
     exports: Option<Exports<'_>>,

@@ -133,7 +133,7 @@ fn merge_duplicates(grants: &mut AclGrants) {
         let mut seen = BTreeSet::new();
         items.retain(|item| seen.insert(item.clone()));
     }
-    // `None` is every datacenter.
+    // The datacenters of each service identity; `None` means all datacenters.
     let mut scopes = BTreeMap::<Str, Option<BTreeSet<Str>>>::new();
     for identity in &grants.services {
         match scopes.entry(identity.service.clone()).or_insert_with(|| Some(BTreeSet::new())) {

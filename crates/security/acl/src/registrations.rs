@@ -32,7 +32,7 @@ pub fn preserve_nodes(store: &Store, caller: &Caller, command: &mut Command) {
     }
 }
 
-/// Whether each node field in a registration has the stored value.
+/// Whether a registration's node fields all equal those of the stored node.
 fn repeats(stored: &Node, request: &Register) -> bool {
     request.node == stored.name
         && request.address == stored.address
@@ -50,7 +50,7 @@ fn write_service(caller: &Caller, tenancy: &Tenancy, service: &str) -> Checked {
     caller.require(&Permission::named(Resource::Service, Level::Write, tenancy, service))
 }
 
-/// Imported rows belong to their peering, not to the local service of the same name.
+/// Authorizes a write to rows imported from a peer. They belong to the peering, not to the local service of the same name.
 fn write_imports(caller: &Caller, tenancy: &Tenancy, peer: &PeerName) -> Checked {
     if peer.is_local() {
         return Ok(());

@@ -78,7 +78,7 @@ impl Zone {
     }
 }
 
-/// One rule.
+/// A parsed rule of an ACL policy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rule {
     /// The partitions and namespaces that the rule applies to.
@@ -112,7 +112,7 @@ pub enum RulesError {
     /// The policy cannot be parsed.
     #[error("Failed to parse ACL rules: {0}")]
     Syntax(String),
-    /// A level is missing or wrong.
+    /// A rule's access level is missing or invalid.
     #[error("{0}")]
     Level(String),
     /// The policy is too long.
@@ -441,7 +441,7 @@ fn blocks(value: &Node) -> impl Iterator<Item = &Node> {
     if let Data::List(list) = &value.data { list.as_slice() } else { std::slice::from_ref(value) }.iter()
 }
 
-/// Fields of all blocks under a label, `None` if there is no block.
+/// The combined fields of all HCL blocks in `value`; `None` if it does not hold blocks.
 fn fields(value: &Node) -> Option<Vec<&Member>> {
     let mut out = Vec::new();
     for block in blocks(value) {

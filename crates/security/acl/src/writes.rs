@@ -20,7 +20,7 @@ use types::{
     txn::{KvVerb, RowVerb, TxnAnswer, TxnOp},
 };
 
-/// Why a write is not proposed.
+/// Why a write is rejected before it is proposed to Raft.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Refused {
     /// The write fails with this error.

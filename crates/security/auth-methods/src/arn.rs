@@ -1,9 +1,9 @@
 //! Parses the ARNs of AWS IAM principals.
 
-/// A user or a role.
+/// An AWS IAM user or role.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Principal {
-    /// `aws`, `aws-cn`, …
+    /// The AWS partition, such as `aws` or `aws-cn`.
     partition: String,
     pub(crate) account: String,
     /// `user` or `role`.
@@ -35,7 +35,7 @@ impl Principal {
         (!name.is_empty()).then_some(Self { partition, account, kind, path, name })
     }
 
-    /// The ARN with the path.
+    /// The principal's full ARN, including its IAM path.
     pub(crate) fn full(&self) -> String {
         let Self { partition, account, kind, path, name } = self;
         format!("arn:{partition}:iam::{account}:{kind}{path}{name}")

@@ -73,7 +73,7 @@ impl Mappings {
             };
             attributes.lists.insert(list_name(name), list);
         }
-        // For selectors such as `"nomad_service" in value`: the names of the claims that are present.
+        // Expose the names of the claims that are present, for selectors such as `"nomad_service" in value`.
         for (group, mappings) in [("value", &self.values), ("list", &self.lists)] {
             let present = mappings.iter().filter(|(claim, _)| find(claims, claim).is_some());
             attributes

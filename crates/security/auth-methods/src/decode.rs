@@ -13,7 +13,7 @@ pub(crate) enum Slot<'a> {
     Flag(&'a mut bool),
     OptionalFlag(&'a mut Option<bool>),
     Whole(&'a mut i64),
-    /// Nanoseconds, as a number or in Go's notation.
+    /// A duration in nanoseconds, decoded from a number or a Go duration string.
     Duration(&'a mut i64),
 }
 

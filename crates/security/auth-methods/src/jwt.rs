@@ -32,7 +32,7 @@ pub(crate) struct Expected {
     pub(crate) issuer: String,
     /// The token must name one of these audiences.
     pub(crate) audiences: Vec<String>,
-    /// Nanoseconds; 0 means the default, negative means none.
+    /// Leeway for the `exp` claim, in nanoseconds; 0 means the default, negative means none.
     pub(crate) expiration_leeway: i64,
     pub(crate) not_before_leeway: i64,
     pub(crate) clock_skew: i64,
@@ -145,7 +145,7 @@ impl<'a> RegisteredClaims<'a> {
         let given = |name: &str| claims.get(name).filter(|value| !value.is_null());
         let time = |name: &str| match given(name) {
             None => Some(0),
-            // The cast saturates.
+            // The float-to-integer cast saturates on out-of-range times.
             Some(Value::Number(n)) => n.as_i64().or_else(|| n.as_f64().map(|n| n as i64)),
             Some(_) => None,
         };

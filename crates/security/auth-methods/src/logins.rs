@@ -72,7 +72,7 @@ pub struct Deps {
 /// A validation error of a stored auth method. The messages are the same as for a rejected write.
 #[derive(Debug, thiserror::Error)]
 pub enum StoredMethodError {
-    /// The method's own settings are invalid.
+    /// The auth method's configuration is invalid.
     #[error("{0}")]
     Method(String),
     /// One of the method's binding rules is invalid.

@@ -44,7 +44,7 @@ pub(crate) struct Primary {
 pub struct CaRotation;
 
 impl CaRotation {
-    /// Starts the task, which waits for leadership. Must be called within a tokio runtime.
+    /// Starts the CA maintenance task, which idles until this server is the leader. Must be called within a tokio runtime.
     pub fn start(
         authority: Arc<CertificateAuthority>,
         query: Arc<dyn Reader>,
@@ -58,7 +58,7 @@ impl CaRotation {
         authority.set_primary(&query, &remote);
         let stop = tasks.shutdown().clone();
         tasks.spawn_critical("certificate authority", async move {
-            // Keeps `Primary::ca` alive.
+            // Hold a strong reference for the task's lifetime, because `Primary::ca` is only a `Weak`.
             let _remote = remote;
             loop {
                 let is_leader = leadership.borrow_and_update().is_some();

@@ -36,13 +36,13 @@ pub struct AuthorityConfig {
     pub datacenter: DatacenterName,
     /// The primary datacenter, which owns the root CA.
     pub primary: DatacenterName,
-    /// `connect.enabled`
+    /// Whether the service mesh is enabled (`connect.enabled`).
     pub enabled: bool,
-    /// `connect.ca_provider`
+    /// The name of the CA provider (`connect.ca_provider`).
     pub ca_provider: Str,
     /// `connect.ca_config`, the CA's initial configuration.
     pub ca_config: Option<Opaque>,
-    /// Token of the leader's own requests to the primary.
+    /// The ACL token for the leader's own requests to the primary datacenter.
     pub token: SecretToken,
 }
 
@@ -55,7 +55,7 @@ impl AuthorityConfig {
 
 /// The dependencies of the CA.
 pub struct Deps {
-    /// The state of this server.
+    /// Read access to this server's state store.
     pub hub: Arc<ViewHub>,
     /// Proposes writes and confirms leadership.
     pub consensus: Arc<dyn Consensus>,

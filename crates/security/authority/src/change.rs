@@ -29,7 +29,7 @@ impl CertificateAuthority {
         self.change(stored.as_ref(), wanted.map_err(refused)?, update.force_without_cross_signing).await
     }
 
-    /// Replaces `stored`, or creates the first CA. `force` skips cross-signing.
+    /// Replaces the `stored` CA configuration with `wanted`, or creates the first CA. `force` skips cross-signing.
     pub(crate) async fn change(
         &self,
         stored: Option<&Stored>,

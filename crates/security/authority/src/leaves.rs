@@ -133,7 +133,7 @@ impl Leaves {
         self.leaf_of(entry, token, min_index, wait).await
     }
 
-    /// The leaf of a partition's mesh gateways, for a caller with `mesh:write` there.
+    /// Returns the leaf certificate for a partition's mesh gateways. The caller needs `mesh:write` in that partition.
     ///
     /// # Errors
     /// As [`Self::get`].
@@ -303,7 +303,7 @@ impl Leaves {
             self.deps.tasks.spawn("leaf certificates", self.clone().run_renewals(entries));
             renewal_queue
         });
-        // The receiver is gone only after shutdown.
+        // Sending fails only after shutdown, when renewals no longer matter.
         let _ = renewal_queue.send(entry.clone());
     }
 

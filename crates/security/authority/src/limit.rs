@@ -67,7 +67,7 @@ impl Limit {
         };
         match tokio::time::timeout(ADMISSION_TIMEOUT, permits.acquire_owned()).await {
             Ok(Ok(permit)) => Some(Some(permit)),
-            // The semaphore is never closed.
+            // Only the timeout can occur here, because the semaphore is never closed.
             Ok(Err(_)) | Err(_) => None,
         }
     }

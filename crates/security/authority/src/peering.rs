@@ -38,9 +38,9 @@ struct Issued {
     key: SecretToken,
     /// The CA certificate that signed the leaf.
     issuer: Str,
-    /// Unix seconds.
+    /// When to renew the certificate, in Unix seconds.
     renew_at: i64,
-    /// Unix seconds.
+    /// When the certificate expires, in Unix seconds.
     not_after: i64,
 }
 
@@ -62,7 +62,7 @@ impl fmt::Debug for PeeringLeaf {
 }
 
 impl PeeringLeaf {
-    /// Issues nothing until [`Self::current`] or [`Self::start`] is called.
+    /// Creates the issuer. No certificate is issued until [`Self::current`] or [`Self::start`] is called.
     pub fn new(
         datacenter: DatacenterName,
         hub: Arc<ViewHub>,
@@ -78,7 +78,7 @@ impl PeeringLeaf {
         }
     }
 
-    /// The chain and its key as PEM, signed by the active CA.
+    /// Returns the peering certificate chain, signed by the active CA, and its private key, both as PEM.
     ///
     /// # Errors
     /// The CA is not initialized, or cannot sign.
@@ -96,7 +96,7 @@ impl PeeringLeaf {
         Ok((issued.chain.clone(), issued.key.clone()))
     }
 
-    /// Starts the task that has `leader` sign the certificate while Vault is the provider.
+    /// Starts the task that asks `leader` to sign the peering certificate when the CA provider is Vault.
     pub fn start(self: Arc<Self>, leader: Arc<dyn rpc::Authority>, tasks: &Tasks) {
         let stop = tasks.shutdown().clone();
         tasks.spawn("peering certificate", async move {

@@ -293,7 +293,7 @@ async fn invalid_csrs_are_rejected() {
         let uri = format!("spiffe://{ID}.consul{no_leaf}");
         assert!(words(sign(&uri, &[]).await).contains("must be a service or a mesh gateway"));
     }
-    // Agents do not know the trust domain yet.
+    // An agent that requests its first certificate does not know the trust domain yet.
     let enroll = |uri: &str| {
         let csr = leaf_csr(&key, &SpiffeId::parse(uri).unwrap(), &["localhost".into()], &[]).unwrap();
         dc.request(CaRequest::Enroll { csr: csr.into() })

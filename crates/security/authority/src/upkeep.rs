@@ -24,12 +24,12 @@ struct Checked {
     next: Option<Instant>,
 }
 
-/// Runs until leadership ends.
+/// Initializes the CA if needed, then maintains it until this server loses leadership.
 pub(crate) async fn run(authority: &CertificateAuthority) {
     let (mut backoff, mut logged) = (Backoff::new(PAUSE, PERIOD), None);
     loop {
         let Ok(stored) = authority.stored().await else {
-            // Leadership is not confirmed.
+            // The read fails while leadership is unconfirmed, so retry.
             sleep(PAUSE).await;
             continue;
         };

@@ -94,7 +94,7 @@ impl VaultCa<'_> {
         root.ca_chain().await.map_err(refused)?.ok_or_else(|| refused("the root mount has no default issuer"))
     }
 
-    /// Has `root` sign the key of `csr` as the intermediate `ca`.
+    /// Asks Vault to sign `csr` with `root`, producing the intermediate CA described by `ca`.
     pub(crate) async fn sign_intermediate(
         &self,
         root: &CaCert,
@@ -113,7 +113,7 @@ impl VaultCa<'_> {
         Ok(checked.pem())
     }
 
-    /// Adds an intermediate to the mount, with the certificate that `sign` obtains from `root` for its CSR.
+    /// Creates an intermediate CA in Vault's PKI mount. `sign` takes its CSR and returns a certificate signed by `root`.
     pub(crate) async fn new_intermediate<F: Future<Output = Result<String, RequestError>>>(
         &self,
         ca: &NewCa,

@@ -19,9 +19,9 @@ const POSTAL_CODE: [u64; 4] = [2, 5, 4, 17];
 /// A certificate and its key, both PEM.
 #[derive(Clone, Debug)]
 pub struct Issued {
-    /// `CERTIFICATE`
+    /// The certificate, as a PEM `CERTIFICATE` block.
     pub cert_pem: String,
-    /// `EC PRIVATE KEY`
+    /// The private key, as a PEM `EC PRIVATE KEY` block.
     pub key_pem: SecretToken,
 }
 
@@ -40,7 +40,7 @@ pub struct AgentCa<'a> {
     pub days: i64,
     /// Random serial number.
     pub serial: u128,
-    /// Unix seconds.
+    /// The current time, in Unix seconds.
     pub now: i64,
 }
 
@@ -51,7 +51,7 @@ pub enum Role {
     Server,
     /// A client agent.
     Client,
-    /// The command line.
+    /// A command-line client.
     Cli,
 }
 
@@ -71,11 +71,11 @@ impl Role {
 pub struct AgentCert<'a> {
     /// The holder's role.
     pub role: Role,
-    /// Datacenter.
+    /// The agent's datacenter.
     pub datacenter: &'a str,
-    /// Domain.
+    /// The Consul DNS domain.
     pub domain: &'a str,
-    /// Node name of a server, adds `<node>.server.<dc>.<domain>` unless empty.
+    /// A server's node name. If not empty, the SAN `<node>.server.<dc>.<domain>` is added.
     pub node: &'a str,
     /// Additional DNS SANs; not used for CLI certificates.
     pub dns_names: &'a [String],
@@ -85,7 +85,7 @@ pub struct AgentCert<'a> {
     pub days: i64,
     /// Random serial number.
     pub serial: u128,
-    /// Unix seconds.
+    /// The current time, in Unix seconds.
     pub now: i64,
 }
 

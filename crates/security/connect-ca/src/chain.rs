@@ -64,7 +64,7 @@ fn path_length(cert: &X509Certificate<'_>) -> Option<u32> {
     constraints.ca.then_some(constraints.path_len_constraint.unwrap_or(u32::MAX))
 }
 
-/// Searches breadth first. Trying every path would take exponential time on CAs that sign each other.
+/// Whether `first` chains to one of `roots`. Searches breadth first, as trying every path is exponential if CAs sign each other.
 ///
 /// Like Go and rustls, and unlike RFC 5280, it counts self-issued certificates against a path length constraint.
 fn chains_to_root(
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
-    /// In 2025.
+    /// A fixed time in 2025, in Unix seconds.
     const NOW: i64 = 1_760_000_000;
 
     fn ca(name: &str) -> CertificateParams {
@@ -105,7 +105,7 @@ mod tests {
         params
     }
 
-    /// All certificates have the same key, so only their names link them.
+    /// Issues a test certificate. All share one key, so chains are linked by subject and issuer names alone.
     fn issue(key: &KeyPair, subject: &CertificateParams, issuer: &str) -> String {
         subject.signed_by(key, &Issuer::new(ca(issuer), key)).unwrap().pem()
     }

@@ -11,7 +11,7 @@ const CSR_PER_SECOND: f64 = 500.0;
 const PROVIDER: &str = "consul";
 const HOUR: u64 = 3600;
 
-/// `<cluster id>.consul`
+/// The cluster's SPIFFE trust domain, `<cluster id>.consul`.
 pub fn trust_domain(cluster_id: &str) -> String {
     format!("{cluster_id}.consul")
 }
@@ -141,7 +141,7 @@ pub struct KeyKind {
 }
 
 impl KeyKind {
-    /// `ec` or `rsa`
+    /// The name of the key type: `ec` or `rsa`.
     pub fn name(self) -> &'static str {
         if self.rsa { "rsa" } else { "ec" }
     }
@@ -283,7 +283,7 @@ fn go_text(d: Duration) -> String {
     format!("{}h{}m{}s", s / HOUR, s % HOUR / 60, s % 60)
 }
 
-/// Text such as `72h` or `1h30m`, or a number of nanoseconds.
+/// Parses a duration from text such as `72h` or `1h30m`, or from a number of nanoseconds.
 fn duration(value: &Value) -> Option<Duration> {
     if let Some(ns) = value.as_u64() {
         return Some(Duration::from_nanos(ns));

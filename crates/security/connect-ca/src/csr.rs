@@ -105,7 +105,7 @@ pub(crate) fn key_id(info: &[u8]) -> Vec<u8> {
 /// A parsed CSR with a valid signature and exactly one SPIFFE ID.
 #[derive(Clone, Debug)]
 pub struct Csr {
-    /// The identity.
+    /// The requested SPIFFE ID.
     pub id: SpiffeId,
     /// DNS SANs, deduplicated and without ports.
     pub dns_names: Vec<String>,

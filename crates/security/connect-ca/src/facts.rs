@@ -18,15 +18,15 @@ pub struct CertFacts {
     pub common_name: Option<String>,
     /// The issuer's name.
     pub issuer: String,
-    /// DNS names, in order.
+    /// The DNS SANs, in certificate order.
     pub dns_names: Vec<String>,
-    /// URIs, in order.
+    /// The URI SANs, in certificate order.
     pub uris: Vec<String>,
-    /// Addresses, in order.
+    /// The IP SANs, in certificate order.
     pub addresses: Vec<IpAddr>,
-    /// Unix seconds.
+    /// The start of validity, in Unix seconds.
     pub not_before: i64,
-    /// Unix seconds.
+    /// The end of validity, in Unix seconds.
     pub not_after: i64,
     /// Whether this is a CA certificate.
     pub is_ca: bool,

@@ -1,4 +1,4 @@
-//! A provider's whole configuration: from an agent's files, from a request, or as it is stored.
+//! The complete configuration of a CA provider, read from agent config files, an API request or the state store.
 
 use crate::{
     config::{Settings, canonical, config_of, default_config, given_config, refuse, with_defaults},
@@ -11,14 +11,14 @@ use types::{
     ca::{CaConfig, CaProviderState, VAULT},
 };
 
-/// A validated configuration.
+/// A validated CA provider configuration.
 #[derive(Clone, Debug)]
 pub struct Provider {
     /// The configuration that is stored and returned by the API. It holds no secret.
     pub config: CaConfig,
     /// The settings that all providers have.
     pub settings: Settings,
-    /// `None` for the built-in provider.
+    /// The Vault provider's settings. `None` for the built-in provider.
     pub vault: Option<VaultSettings>,
     /// A warning for each key that has no effect.
     pub warnings: Vec<String>,

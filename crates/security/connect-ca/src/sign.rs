@@ -30,7 +30,7 @@ const CROSS_SIGNED_S: i64 = 7 * 86_400;
 pub struct Signing {
     /// The serial number, which must be unique for this CA.
     pub serial: u64,
-    /// Unix seconds.
+    /// The current time, in Unix seconds.
     pub now: i64,
     /// The certificate's lifetime.
     pub ttl: Duration,
@@ -39,13 +39,13 @@ pub struct Signing {
 /// A signed leaf certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leaf {
-    /// PEM.
+    /// The leaf certificate, in PEM.
     pub cert_pem: String,
     /// The serial number, as colon-separated hex.
     pub serial_number: String,
-    /// Unix seconds.
+    /// The start of validity, in Unix seconds.
     pub not_before: i64,
-    /// Unix seconds.
+    /// The end of validity, in Unix seconds.
     pub not_after: i64,
 }
 
@@ -145,7 +145,7 @@ impl Signer {
     }
 }
 
-/// A certificate with the name and key of `root_pem`, signed `by` a CA that expires at `end`.
+/// Cross-signs `root_pem`, keeping its subject and public key. `by` is the signing CA, which expires at `end`.
 pub(crate) fn cross_sign(
     by: &Authority,
     end: i64,

@@ -25,7 +25,7 @@ pub fn encode_component(name: &str) -> String {
 /// A parsed SPIFFE ID: a trust domain and an identity within it. Components are percent-decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SpiffeId {
-    /// `<uuid>.consul`, in lower case.
+    /// The trust domain, `<uuid>.consul`, in lower case.
     pub trust_domain: String,
     /// The identity within the trust domain.
     pub who: Identity,

@@ -186,7 +186,7 @@ fn settings_say_whether_the_root_changes() {
     let id = SpiffeId::service("c1.consul", &types::Tenancy::default(), "dc1", "web");
     let request = leaf_csr(&KeyPair::from_pem(&again).unwrap(), &id, &[], &[]).unwrap();
     assert_eq!(Csr::parse(&request).unwrap().id, id, "a request may have an RSA key");
-    // In PKCS #8, a key of this size follows a header of 26 bytes.
+    // Get the PKCS #1 key by stripping the PKCS #8 header, which is 26 bytes for this key size.
     let pkcs1 = crate::pem("RSA PRIVATE KEY", &KeyPair::from_pem(&again).unwrap().serialized_der()[26..]);
     for key in [again.as_str(), &pkcs1] {
         assert_eq!(

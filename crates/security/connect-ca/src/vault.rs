@@ -39,21 +39,21 @@ const PLACEHOLDERS: [&str; 3] = ["hidden", "<hidden>", "[hidden]"];
 /// Vault's address and TLS settings. An empty string means unset.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct VaultServer {
-    /// `http://` or `https://`, without a trailing slash.
+    /// Vault's `http://` or `https://` URL, without a trailing slash.
     pub address: String,
     /// The namespace of the token or the auth method.
     pub namespace: String,
-    /// CAs to trust.
+    /// A file of CA certificates to trust.
     pub ca_file: String,
     /// A directory of CAs to trust.
     pub ca_path: String,
-    /// Client certificate.
+    /// The path of the TLS client certificate.
     pub cert_file: String,
     /// The client certificate's key.
     pub key_file: String,
-    /// The name to expect in place of the address's host.
+    /// The name to verify in Vault's certificate instead of the host in `address`.
     pub tls_server_name: String,
-    /// Accept any certificate.
+    /// Whether to skip verification of Vault's certificate.
     pub tls_skip_verify: bool,
 }
 
@@ -62,7 +62,7 @@ pub struct VaultServer {
 pub enum Credential {
     /// Set inline in the configuration.
     Given(SecretToken),
-    /// In a file on each server, read at every login.
+    /// The path of a credential file on each server, which is read at every login.
     File(String),
 }
 
@@ -87,22 +87,22 @@ pub enum VaultLogin {
 /// A mount of the PKI secrets engine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VaultMount {
-    /// Empty for the root namespace.
+    /// The mount's Vault namespace. Empty for the root namespace.
     pub namespace: String,
-    /// Without leading or trailing slash.
+    /// The mount path, without a leading or trailing slash.
     pub path: String,
 }
 
 /// Settings of the Vault provider.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VaultSettings {
-    /// Address and TLS.
+    /// Vault's address and TLS settings.
     pub server: VaultServer,
-    /// Token or auth method.
+    /// How to authenticate to Vault: with a token or an auth method.
     pub login: VaultLogin,
-    /// `RootPKIPath`, which a secondary datacenter does not need.
+    /// The PKI mount of the root CA (`RootPKIPath`). A secondary datacenter does not need it.
     pub root: Option<VaultMount>,
-    /// `IntermediatePKIPath`
+    /// The PKI mount of the intermediate CA (`IntermediatePKIPath`).
     pub intermediate: VaultMount,
 }
 
@@ -195,7 +195,7 @@ pub(crate) struct Split {
     /// The known non-secret keys, in the API's spelling. Unknown keys are dropped, because they may be misspelled secrets.
     pub(crate) public: Map<String, Value>,
     pub(crate) secret: Result<SecretToken, CaError>,
-    /// Names of the keys that were dropped.
+    /// The configuration keys that the Vault provider ignores.
     pub(crate) ignored: Vec<String>,
 }
 
@@ -231,7 +231,7 @@ impl Split {
         split
     }
 
-    /// Keeps the public part of `method`, and returns its secret.
+    /// Splits a Vault auth method's configuration: stores the non-secret fields and returns the secret.
     fn auth_method(&mut self, method: Map<String, Value>) -> Result<SecretToken, CaError> {
         let (mut public, mut given) = (empty_texts(&method, ["MountPath"]), Some(Map::new()));
         for (key, value) in method.into_iter().filter(|(_, value)| !is_unset(value)) {
@@ -281,7 +281,7 @@ fn is_unset(value: &Value) -> bool {
     value.is_null() || value.as_str() == Some("")
 }
 
-/// HCL decoders give a block as a list of one object.
+/// Returns `value` as an object, unwrapping the one-element list that HCL decoders produce for a block.
 fn object(value: Value) -> Option<Map<String, Value>> {
     match value {
         Value::Object(map) => Some(map),

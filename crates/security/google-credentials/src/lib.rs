@@ -18,7 +18,7 @@ use std::{
 };
 use types::text::NotText;
 
-/// Why there is no token.
+/// Why no Google access token could be obtained.
 #[derive(Debug, thiserror::Error)]
 pub enum GoogleError {
     /// The HTTP client cannot be built, as on a host without CA certificates.
@@ -27,7 +27,7 @@ pub enum GoogleError {
     /// A credentials file gave no token.
     #[error("{}: {error}", .path.display())]
     File {
-        /// The file.
+        /// The path of the credentials file.
         path: PathBuf,
         /// The underlying error.
         error: FileError,
@@ -38,7 +38,7 @@ pub enum GoogleError {
     /// The metadata server is absent or refused the request.
     #[error("no file is set, and the metadata server gave no token: {}", root_cause(.0))]
     Metadata(CredentialsError),
-    /// The library reported success without a token.
+    /// Google's auth library reported success but returned no token.
     #[error("no token was issued")]
     NoToken,
 }
@@ -88,7 +88,7 @@ pub async fn access_token(file: &Path) -> Result<String, GoogleError> {
 /// The file cannot be used, or no token was issued.
 pub async fn headers(file: Option<&Path>) -> Result<Vec<(String, String)>, GoogleError> {
     tls::install_default_provider();
-    // The library panics if it cannot build this client, which happens on a host without CA certificates.
+    // Check that an HTTP client can be built. Google's auth library panics otherwise, as on a host without CA certificates.
     reqwest::Client::builder().build().map_err(GoogleError::HttpClient)?;
     let headers = match file {
         Some(path) => {

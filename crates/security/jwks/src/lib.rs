@@ -118,7 +118,7 @@ impl Material {
                     EllipticCurve::P521 => 66,
                     _ => return None,
                 };
-                // The uncompressed SEC 1 encoding.
+                // Build the EC point in uncompressed SEC 1 encoding.
                 let mut point = vec![4];
                 for coordinate in [decode(&key.x)?, decode(&key.y)?] {
                     point.extend(std::iter::repeat_n(0, width.checked_sub(coordinate.len())?));
@@ -157,7 +157,7 @@ pub struct Key {
     algorithm: Option<Algorithm>,
 }
 
-/// A signed message.
+/// The parts of a JWT that are needed to verify its signature.
 pub struct Signed<'a> {
     /// The token's `alg`.
     pub algorithm: Algorithm,

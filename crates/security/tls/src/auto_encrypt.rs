@@ -10,7 +10,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use std::path::Path;
 use types::{SecretToken, Str};
 
-/// The source of these certificates in error messages.
+/// The label that error messages use for certificates received at run time.
 const SOURCE: &str = "auto_encrypt";
 
 /// TLS material received at run time, as PEM. The CAs apply only to `internal_rpc`.

@@ -72,7 +72,7 @@ impl Lane {
 /// The remote side of an accepted connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Peer {
-    /// The session is encrypted.
+    /// Whether the connection uses TLS.
     pub secure: bool,
     /// The traffic type; [`Lane::Requests`] for a connection that is not a tunnel.
     pub lane: Lane,
@@ -278,7 +278,7 @@ impl Tls {
     }
 }
 
-/// How to create a certificate for `name`, which is `<node>.server.<datacenter>.<domain>`.
+/// A hint for error messages on how to create a certificate for `name` (`<node>.server.<datacenter>.<domain>`).
 fn node_name_hint(name: &str) -> String {
     let mut labels = name.split('.');
     let (node, datacenter) = (labels.next().unwrap_or_default(), labels.nth(1).unwrap_or_default());

@@ -38,7 +38,7 @@ pub struct HostAuthorities(Arc<Locations>);
 
 #[derive(Default, Debug)]
 struct Locations {
-    /// The certificate store of Windows, or the keychain of macOS.
+    /// Whether to read the Windows certificate store or the macOS keychain.
     uses_store: bool,
     files: Vec<PathBuf>,
     directories: Vec<PathBuf>,
@@ -52,7 +52,7 @@ impl Default for HostAuthorities {
 }
 
 impl HostAuthorities {
-    /// `file` and `directories` are the values of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    /// Locates the host's CAs. `file` and `directories` are the values of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub fn at(file: Option<&str>, directories: Option<&str>) -> Self {
         let given = |text: Option<&str>| text.filter(|t| !t.is_empty()).map(str::to_owned);
         // Skip the default Unix paths where the OS has a certificate store. On Windows, any user could create them.
@@ -76,7 +76,7 @@ impl HostAuthorities {
         (!is_empty).then(|| Self(Arc::new(Locations { read, ..Locations::default() })))
     }
 
-    /// A copy that reads the files again. Inline CAs are kept.
+    /// Returns a copy with an empty cache, so that the CA files are re-read. CAs given as inline PEM are kept.
     #[must_use]
     pub fn again(&self) -> Self {
         let Locations { uses_store, files, directories, .. } = &*self.0;

@@ -129,7 +129,7 @@ pub(crate) fn sequence(value: &[u8]) -> Vec<u8> {
     if value.len() >= 0x80 {
         out.push(0x80 | length.len() as u8);
     }
-    // A zero length produced no length bytes above.
+    // Stripping leading zeros leaves no bytes for a length of 0, but DER needs one.
     out.extend_from_slice(if length.is_empty() { &[0] } else { length });
     out.extend_from_slice(value);
     out

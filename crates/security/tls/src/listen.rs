@@ -75,7 +75,7 @@ fn no_certificate(part: &str) -> Refused {
     Refused::Tls(format!("tls.{part} has no cert_file and key_file"))
 }
 
-/// `choose` selects the configuration by SNI.
+/// Accepts a TLS connection. `choose` selects the server configuration by SNI.
 async fn accept<S>(
     mut stream: S,
     choose: impl FnOnce(Option<&str>) -> Result<Arc<ServerConfig>, Refused>,

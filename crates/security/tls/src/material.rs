@@ -23,13 +23,13 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 pub struct OwnCertificate {
     /// The section of the `tls` stanza.
     pub part: &'static str,
-    /// `cert_file`
+    /// The path of the certificate (`cert_file`).
     pub file: PathBuf,
     /// The certificate's names, comma-separated.
     pub names: String,
-    /// Unix seconds.
+    /// The start of validity, in Unix seconds.
     pub not_before: i64,
-    /// Unix seconds.
+    /// The end of validity, in Unix seconds.
     pub not_after: i64,
 }
 

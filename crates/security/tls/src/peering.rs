@@ -45,7 +45,7 @@ pub(crate) fn is_peering_name(name: &str) -> bool {
     matches!(name.splitn(4, '.').collect::<Vec<_>>()[..], ["server", _, "peering", domain] if domain.ends_with(".consul"))
 }
 
-/// The listener's configuration for one handshake, with the versions and cipher suites of `part`.
+/// Builds the server configuration for one peering handshake, with the TLS versions and cipher suites of `part`.
 pub(crate) fn server_config(
     source: &dyn PeeringCertificate,
     part: &Part,

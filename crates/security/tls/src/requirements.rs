@@ -58,7 +58,7 @@ impl Settings {
         if part.names_ca() && part.names_certificate() { Ok(()) } else { Err(NO_TUNNELS) }
     }
 
-    /// A message for each named file or directory that this process cannot read.
+    /// An error message for each configured TLS file or directory that this process cannot read.
     pub fn unreadable_files(&self) -> BTreeSet<String> {
         let mut problems = BTreeSet::new();
         for part in self.parts() {

@@ -6,7 +6,7 @@ use types::Str;
 /// One section of the `tls` stanza, with `defaults` applied.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Part {
-    /// `internal_rpc`, `https` or `grpc`, for messages.
+    /// The name of this `tls` config block, for messages: `internal_rpc`, `https` or `grpc`.
     pub name: &'static str,
     /// PEM bundle of CAs; takes precedence over `ca_path`.
     pub ca_file: Option<PathBuf>,
@@ -29,11 +29,11 @@ pub struct Part {
 /// All TLS settings of an agent.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Connections between agents.
+    /// TLS settings for RPC between agents.
     pub internal_rpc: Part,
-    /// The HTTPS API.
+    /// TLS settings for the HTTPS API.
     pub https: Part,
-    /// gRPC.
+    /// TLS settings for gRPC.
     pub grpc: Part,
     /// Require servers to present a certificate for [`Self::server_name`], on both incoming and outgoing connections.
     pub verify_server_hostname: bool,
@@ -41,15 +41,15 @@ pub struct Settings {
     pub server_name: String,
     /// The DNS domain, used to build the server names of other datacenters.
     pub domain: String,
-    /// The servers give this client its certificate (`auto_encrypt.tls` or `auto_config`), see [`crate::Learned`].
+    /// Whether this client gets its certificate from the servers (`auto_encrypt.tls` or `auto_config`). See [`crate::Learned`].
     pub learns: bool,
     /// The gRPC port may use the certificate issued by the servers (`tls.grpc.use_auto_cert`).
     pub grpc_auto_cert: bool,
-    /// Clients without a certificate may ask this server for one (`auto_encrypt.allow_tls`).
+    /// Whether this server issues certificates to clients that have none (`auto_encrypt.allow_tls`).
     pub enrolls: bool,
     /// This client gets its settings and certificate through `auto_config`. It sends its intro token only to a verified server.
     pub auto_config_client: bool,
-    /// Clients without a certificate may send this server an `auto_config` request.
+    /// Whether this server accepts `auto_config` requests from clients without a certificate.
     pub auto_config_server: bool,
     /// This server is reachable through mesh gateways (`connect.enable_mesh_gateway_wan_federation`). TLS clients may then be
     /// external, so they must present a certificate regardless of `verify_incoming`.
@@ -69,6 +69,6 @@ pub struct LoadError {
     pub what: String,
     /// The section of the `tls` stanza.
     pub part: &'static str,
-    /// Setting and path, when one file is at fault.
+    /// The setting name and path of the offending file, if a single file caused the error.
     pub file: Option<String>,
 }

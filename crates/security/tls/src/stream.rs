@@ -10,7 +10,7 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A stream whose first bytes were read already.
+/// A stream that replays bytes already read from `inner` before reading more.
 #[derive(Debug)]
 pub struct Prefixed<S> {
     head: Vec<u8>,

@@ -51,7 +51,7 @@ macro_rules! signature_methods {
 pub(crate) struct ServerVerifier {
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
-    /// `verify_server_hostname`
+    /// Whether to verify the server's host name (`verify_server_hostname`).
     pub(crate) names: bool,
 }
 

@@ -92,7 +92,7 @@ impl Client {
         .await
     }
 
-    /// The token's new TTL; `None` if it is not renewable.
+    /// Renews the Vault token and returns its new TTL; `None` if it is not renewable.
     async fn extend(&self, token: &Token) -> Result<Option<Duration>, Error> {
         let found = self.on_token(Method::GET, "lookup-self", &token.secret).await?;
         let ttl_s = found["data"]["ttl"].as_u64().unwrap_or(0);

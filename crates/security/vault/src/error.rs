@@ -1,24 +1,24 @@
-//! Why a call failed.
+//! Errors of Vault API calls.
 
 /// Maximum length of an error message copied from a response.
 const TEXT_CHARS_MAX: usize = 500;
 
-/// A failed call. The text is for operators.
+/// A failed Vault API call. The message is written for operators.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
-    /// No connection, or a broken one.
+    /// The connection to Vault could not be opened, or broke.
     #[error("Vault is unreachable: {0}")]
     Unreachable(String),
-    /// No response in time.
+    /// Vault did not respond in time.
     #[error("Vault did not respond within {0} s")]
     Timeout(u64),
     /// Vault is sealed.
     #[error("Vault is sealed")]
     Sealed,
-    /// Any other response that is not a success.
+    /// Vault returned an error status that no other variant covers.
     #[error("Vault answered {request} with status {status}: {text}")]
     Status {
-        /// Method and path.
+        /// The HTTP method and path of the failed request.
         request: String,
         /// HTTP status.
         status: u16,

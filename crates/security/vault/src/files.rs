@@ -1,4 +1,4 @@
-//! The files that the settings name. These functions block.
+//! Reads the files named in the Vault settings, with blocking I/O.
 
 use crate::Error;
 use connect_ca::VaultServer;

@@ -42,9 +42,9 @@ pub struct NewCa {
 pub struct Issuer {
     /// Vault's ID of the issuer.
     pub id: String,
-    /// Empty if Vault has only the certificate.
+    /// Vault's ID of the issuer's private key. Empty if Vault has only the certificate.
     pub key_id: String,
-    /// PEM.
+    /// The CA certificate, in PEM.
     pub certificate: String,
     /// Whether Vault can sign with this issuer: it has the key, its usage allows issuing, and it is not revoked.
     pub can_sign: bool,
@@ -149,7 +149,7 @@ impl Pki<'_> {
         Ok(Issuer { id: issuer_id.to_owned(), key_id, certificate: text(&data, "certificate")?, can_sign })
     }
 
-    /// Deletes an issuer with its key. If it was the default, `successor` takes its place.
+    /// Deletes an issuer and its key. If it was the mount's default issuer, `successor` becomes the default.
     pub async fn delete_issuer(&self, issuer: &Issuer, successor: &str) -> Result<(), Error> {
         if self.data(Method::GET, "config/issuers", None, TIMEOUT).await?["default"] == issuer.id.as_str() {
             self.post("config/issuers", json!({ "default": successor })).await?;
@@ -163,7 +163,7 @@ impl Pki<'_> {
         self.call(Method::DELETE, &format!("key/{key_id}"), None, TIMEOUT).await.map(drop)
     }
 
-    /// Writes the role that [`Self::sign_leaf`] uses, which takes only the key from a CSR.
+    /// Writes the PKI role for [`Self::sign_leaf`]. The role takes only the public key from a CSR, not its names.
     pub async fn write_leaf_role(&self) -> Result<(), Error> {
         self.write_role(ROLE, false).await
     }
@@ -186,7 +186,7 @@ impl Pki<'_> {
         id: &SpiffeId,
         ttl: Duration,
     ) -> Result<String, Error> {
-        // Vault splits the list at commas, and takes a name with `@` as an email address.
+        // Allow host names only: Vault splits `alt_names` at commas, and treats a name with `@` as an email address.
         if let Some(name) = checked.dns_names.iter().find(|name| !is_host_name(name)) {
             return Err(Error::Unusable(format!("CSR SAN is not a DNS name: {name:?}")));
         }
@@ -204,7 +204,7 @@ impl Pki<'_> {
         csr: &str,
         ttl: Duration,
     ) -> Result<String, Error> {
-        // Few meshes need this role, so it is written on demand.
+        // Few meshes need `CSR_ROLE`, so it is written on demand.
         self.write_role(CSR_ROLE, true).await?;
         let params = json!({ "csr": csr, "ttl": seconds(ttl) });
         text(&self.post(&format!("issuer/{issuer_id}/sign/{CSR_ROLE}"), params).await?, "certificate")

@@ -41,7 +41,7 @@ pub(crate) struct Request<'a> {
 pub(crate) struct Transport {
     pub(crate) server: VaultServer,
     host_cas: HostAuthorities,
-    /// Dropped after a connection error, so that renewed certificate files are read.
+    /// The connection pool. It is dropped after a connection error, so that the next one picks up renewed certificate files.
     pool: Mutex<Option<Pool>>,
     in_flight: Semaphore,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Transport {
 #[derive(Clone)]
 struct Pool {
     http: reqwest::Client,
-    /// The address, with `TLSServerName` as its host.
+    /// The base URL of requests: Vault's address, with the host replaced by `TLSServerName` if that is set.
     base: String,
     /// The original host and port for the `Host` header, if `base` replaced them.
     host: Option<String>,
@@ -60,7 +60,7 @@ impl Transport {
         Self { server, host_cas, pool: Mutex::default(), in_flight: Semaphore::new(REQUESTS_MAX) }
     }
 
-    /// The body of a successful response. Errors are stripped of `token` and `secrets`. The caller sets the deadline.
+    /// Sends a request and returns the response body. `token` and `secrets` are redacted from errors. The caller sets the deadline.
     pub(crate) async fn send(
         &self,
         request: &Request<'_>,
@@ -81,7 +81,7 @@ impl Transport {
     }
 
     async fn send_once(&self, request: &Request<'_>, token: &str, secrets: &[&str]) -> Result<String, Error> {
-        // The semaphore is never closed.
+        // Acquiring cannot fail, because the semaphore is never closed.
         let _permit = self.in_flight.acquire().await;
         let Pool { http, base, host } = self.pool().await?;
         let mut builder = http.request(request.method.clone(), format!("{base}/v1/{}", request.path));
@@ -141,7 +141,7 @@ impl Pool {
         }
         let (name, mut host) = (server.tls_server_name.to_ascii_lowercase(), None);
         if url.scheme() == "https" && !name.is_empty() && name != real_host {
-            // reqwest takes the TLS server name from the URL.
+            // reqwest takes the TLS server name from the URL, so put `TLSServerName` there and keep the real host separately.
             host = Some(url.authority().to_owned());
             if url.set_host(Some(&name)).is_err() || url.domain() != Some(&name) {
                 return Err(Error::Unusable(format!("TLSServerName: {name:?} is not a DNS name")));
@@ -166,7 +166,7 @@ fn redirects() -> Policy {
     })
 }
 
-/// Resolves `name` as `real_host`, and other names as themselves.
+/// A DNS resolver that resolves `name` to the addresses of `real_host`, and other names normally.
 struct Alias {
     name: Option<String>,
     real_host: String,

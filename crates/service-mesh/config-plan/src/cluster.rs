@@ -13,12 +13,12 @@ use types::{
     record::{CheckServiceNode, NodeService, ServiceKind},
 };
 
-/// The part of a datacenter that the requester may read.
+/// The datacenter state on which a plan is based, limited to what the requester's ACL token may read.
 #[derive(Default)]
 pub struct Cluster {
-    /// The datacenter.
+    /// The name of the local datacenter.
     pub datacenter: Str,
-    /// The partition of the request. Only its entries are checked for problems.
+    /// The partition of the plan request. Only config entries in this partition are linted.
     pub partition: Str,
     /// The partitions that were read: the request's partition, and any that entries refer to.
     pub partitions: BTreeSet<Str>,
@@ -30,11 +30,11 @@ pub struct Cluster {
     pub instances: Vec<CheckServiceNode>,
     /// The peers of the request's partition; `None` if the requester cannot list them.
     pub peers: Option<Vec<Str>>,
-    /// All datacenters.
+    /// The names of all known datacenters.
     pub datacenters: Vec<Str>,
     /// Whether a call that matches no intention is allowed.
     pub default_allow: bool,
-    /// Whether ACLs hid anything.
+    /// Whether ACL filtering hid any of the state from the requester.
     pub is_filtered: bool,
 }
 
@@ -58,7 +58,7 @@ impl ServiceId {
         Self { tenancy: tenancy.clone(), name: fold(name) }
     }
 
-    /// The service for which a sidecar or a native instance accepts calls.
+    /// The mesh service that a sidecar proxy or Connect-native instance accepts calls for; `None` for other instances.
     pub(crate) fn in_mesh(instance: &NodeService) -> Option<Self> {
         let sidecar = instance.proxy.as_ref().filter(|_| instance.kind == ServiceKind::ConnectProxy);
         let native = instance.connect.native.then(|| instance.service.as_str());

@@ -55,7 +55,7 @@ pub(crate) fn fields(before: &Json, after: &Json) -> Vec<FieldChange> {
     if paths.is_empty() { reordered_sources(before, after) } else { paths.into_iter().map(change).collect() }
 }
 
-/// Explains an update that changes nothing but the stored order of sources.
+/// The diff of an update that only reorders the sources of a `service-intentions` entry.
 fn reordered_sources(before: &Json, after: &Json) -> Vec<FieldChange> {
     let changes = SOURCE_LISTS.map(|path| {
         let [before, after] = [before, after]

@@ -1,4 +1,4 @@
-//! Finds an order in which the servers accept the changes.
+//! Orders config entry writes and deletions so that the servers accept each one.
 
 use crate::{
     cluster::{Cluster, Permissions},
@@ -20,7 +20,7 @@ use types::{
 /// Maximum attempts for a rejected change. This bounds the length of a dependency chain between entries.
 const PASSES_MAX: usize = 64;
 
-/// A write or a deletion.
+/// A proposed write or deletion of a config entry.
 pub struct Proposal {
     /// A prepared entry. For a deletion, only the kind, name and tenancy are used.
     pub entry: Arc<ConfigEntry>,

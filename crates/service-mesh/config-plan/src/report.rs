@@ -1,4 +1,4 @@
-//! A plan, as the API returns it.
+//! The predicted effects of config entry changes, as the API returns them.
 
 use entries::lint::Finding;
 use serde::{Deserialize, Serialize};
@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 pub struct Plan {
     /// The changes, in an order that the servers accept. Rejected changes come last and are excluded from the rest of the plan.
     pub changes: Vec<Change>,
-    /// The problems that would appear.
+    /// The lint findings that the changes would introduce.
     pub new_problems: Vec<Finding>,
-    /// The problems that would disappear.
+    /// The lint findings that the changes would resolve.
     pub resolved_problems: Vec<Finding>,
     /// The calls whose outcome would change.
     pub calls: Vec<Call>,
-    /// Whether more calls change than are listed.
+    /// Whether the list of affected service calls was truncated.
     pub truncated: bool,
     /// Whether ACLs hid entries or services.
     #[serde(rename = "FilteredByACLs")]
@@ -36,7 +36,7 @@ pub struct Change {
     pub action: Action,
     /// The modify index of the stored entry, or 0 if there is none.
     pub modify_index: u64,
-    /// The values that differ.
+    /// The fields that differ between the stored and the proposed entry.
     pub fields: Vec<FieldChange>,
     /// The error with which the servers would reject the change; empty if they would accept it.
     pub error: String,
@@ -55,7 +55,7 @@ pub enum Action {
     None,
 }
 
-/// A value that differs.
+/// A field that differs between the stored and the proposed config entry.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct FieldChange {
@@ -67,7 +67,7 @@ pub struct FieldChange {
     pub after: Json,
 }
 
-/// Requests of one service whose outcome would change.
+/// A set of requests from one service whose outcome the proposed config entries would change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Call {
@@ -75,14 +75,14 @@ pub struct Call {
     pub source: String,
     /// The upstream, or `HOST:PORT` of an API gateway.
     pub destination: String,
-    /// [`Self::requests`] as text; empty for all requests and for connections.
+    /// [`Self::requests`] as text. Empty if the change affects all requests, or whole connections.
     pub request: String,
     /// The affected requests.
     #[serde(flatten)]
     pub requests: Requests,
     /// The first item of `effects`.
     pub change: Effect,
-    /// How the outcomes differ.
+    /// How the requests' outcome would differ after the change.
     pub effects: BTreeSet<Effect>,
     /// The outcomes before the change; empty if there is no route.
     pub before: Vec<Outcome>,
@@ -114,7 +114,7 @@ pub enum Effect {
     Allowed,
     /// Requests would go to different targets, or be split differently.
     Rerouted,
-    /// Access would depend on other headers, tokens or addresses.
+    /// The header, JWT or address conditions for access would change.
     Conditions,
 }
 

@@ -62,7 +62,7 @@ struct UnknownKey<'a> {
     known: &'static [Field],
 }
 
-/// The values of one entry.
+/// A parsed config entry file, with its field values and unknown keys.
 pub struct Document<'a> {
     root: &'a Node,
     kind: Option<EntryKind>,

@@ -62,7 +62,7 @@ impl Problem {
     }
 }
 
-/// One mistake.
+/// A problem that the linter found in a config entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Finding {
@@ -90,16 +90,16 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// Services and subsets that should have instances, each with the findings to report if it has no instances.
     pub targets: BTreeMap<Target, Vec<Finding>>,
-    /// Other names that should exist. [`Referent::missing`] checks them.
+    /// The names that the entries refer to, by kind of referent. [`Referent::missing`] checks that they exist.
     pub references: BTreeMap<Referent, References>,
 }
 
-/// `KIND/NAME`, or `KIND/NAMESPACE/NAME` outside the default namespace.
+/// Names a config entry in messages: `KIND/NAME`, or `KIND/NAMESPACE/NAME` outside the default namespace.
 pub fn label(entry: &ConfigEntry) -> String {
     format!("{}/{}", entry.kind(), qualified(&entry.tenancy, &entry.name))
 }
 
-/// `NAME`, `NAMESPACE/NAME` or `PARTITION/NAMESPACE/NAME`.
+/// Formats `NAME`, `NAMESPACE/NAME` or `PARTITION/NAMESPACE/NAME`, omitting leading parts that are `default`.
 pub fn qualified(tenancy: &Tenancy, name: &str) -> String {
     match (tenancy.partition(), tenancy.namespace()) {
         ("default", "default") => name.to_owned(),
@@ -108,7 +108,7 @@ pub fn qualified(tenancy: &Tenancy, name: &str) -> String {
     }
 }
 
-/// Checks prepared entries. References into partitions that have no entry here are not followed.
+/// Lints config entries that are already normalized. References into partitions absent from `entries` are not followed.
 pub fn check(entries: &[Arc<ConfigEntry>]) -> Report {
     check_selected(entries, |_| true)
 }
@@ -150,7 +150,7 @@ pub fn check_selected(entries: &[Arc<ConfigEntry>], is_selected: impl Fn(&Config
     report
 }
 
-/// Checks one entry.
+/// The context for linting one config entry.
 struct Linter<'a> {
     entry: &'a ConfigEntry,
     view: &'a View<'a>,

@@ -19,7 +19,7 @@ fn in_crate(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// The lines of `fields.txt`.
+/// The descriptions of config entry fields, parsed from `fields.txt`.
 struct Descriptions {
     /// The default and the description of each key.
     lines: BTreeMap<String, (String, String)>,

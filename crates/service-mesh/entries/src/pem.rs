@@ -23,7 +23,7 @@ const MISMATCH: &str = "tls: private key does not match public key";
 
 /// The public part of a private key, for comparison with the certificate.
 enum Key {
-    /// RSA: modulus without leading zeros.
+    /// An RSA key, identified by its modulus without leading zeros.
     Rsa(Vec<u8>),
     /// Elliptic curve: the public point, if the private key's encoding includes it.
     Curve(Option<Vec<u8>>),
@@ -75,7 +75,7 @@ fn read_key(label: &str, der: &[u8]) -> Result<Key, Refusal> {
     match label {
         "RSA PRIVATE KEY" => rsa(fields).ok_or_else(damaged),
         "EC PRIVATE KEY" => Ok(curve(fields)),
-        // PKCS #8: version, algorithm, the key as octets.
+        // The PKCS #8 fields are the version, the algorithm, and the key as an octet string.
         "PRIVATE KEY" => {
             let inner = fields.get(2).and_then(|o| o.as_slice().ok()).ok_or_else(damaged)?;
             Ok(match parse_der(inner) {
@@ -91,13 +91,13 @@ fn read_key(label: &str, der: &[u8]) -> Result<Key, Refusal> {
     }
 }
 
-/// PKCS #1: version, modulus, exponents and primes.
+/// Extracts the modulus from the fields of a PKCS #1 key: version, modulus, exponents and primes.
 fn rsa(fields: &[BerObject<'_>]) -> Option<Key> {
     let modulus = fields.get(1)?.as_slice().ok()?;
     Some(Key::Rsa(without_zeros(modulus).to_vec()))
 }
 
-/// SEC 1: version, the key, parameters as `[0]`, the public point as `[1]`.
+/// Extracts the public point from the fields of a SEC 1 key: version, private key, parameters `[0]`, public point `[1]`.
 fn curve(fields: &[BerObject<'_>]) -> Key {
     let point = fields.iter().skip(2).find(|o| o.header.tag().0 == 1).and_then(|o| match &o.content {
         BerObjectContent::Unknown(any) => match parse_der(any.data) {

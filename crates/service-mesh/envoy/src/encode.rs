@@ -141,7 +141,7 @@ impl Writer {
         if !field.many {
             return self.one(&field.kind, field.number, value);
         }
-        // Envoy reads a single element as a list of one.
+        // Like Envoy, accept a bare value for a repeated field, as a one-element list.
         let all = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().enumerate();
         let at = |i: usize, e| within(&format!("[{i}]"), e);
         if field.kind.is_packed() {

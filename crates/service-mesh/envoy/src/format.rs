@@ -27,7 +27,7 @@ pub enum FormatError<'a> {
     Syntax(&'a str),
 }
 
-/// Each `%` that Envoy would reject, with its byte offset.
+/// The errors in an Envoy format string, each with the byte offset of the offending `%`.
 pub fn errors(format: &str) -> impl Iterator<Item = (usize, FormatError<'_>)> {
     let mut next = 0;
     std::iter::from_fn(move || {
@@ -42,7 +42,7 @@ pub fn errors(format: &str) -> impl Iterator<Item = (usize, FormatError<'_>)> {
     })
 }
 
-/// The name of each valid operator.
+/// The names of the valid command operators in an Envoy format string.
 pub fn operators(format: &str) -> impl Iterator<Item = &str> {
     let mut rest = format;
     std::iter::from_fn(move || {

@@ -41,7 +41,7 @@ fn nested(kind: &Kind, value: &Json) -> Checked {
         }
         Form::Any => {
             let name = value["@type"].as_str().unwrap_or_default().trim_start_matches(TYPE_PREFIX);
-            // Well-known types have no rules, and their content is under "value".
+            // Skip protobuf's well-known types: they have no validation rules, and an `Any` nests their content under "value".
             if name.starts_with("google.protobuf.") { Ok(()) } else { by_name(name, value) }
         }
         Form::Duration if !(0.0..=SECONDS_MAX as f64).contains(&number(value)) => {
@@ -95,7 +95,7 @@ fn field(message: &Message, field: &Field, parent: &Json) -> Checked {
     }
 }
 
-/// A number, or a duration in seconds.
+/// Reads a JSON number, or a protobuf duration as seconds. Anything else is 0.
 fn number(value: &Json) -> f64 {
     value.as_f64().or_else(|| value.as_str()?.trim_end_matches('s').parse().ok()).unwrap_or(0.0)
 }

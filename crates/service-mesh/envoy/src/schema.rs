@@ -13,7 +13,7 @@ pub(crate) struct Schema {
 /// How a message is written as JSON.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Form {
-    /// An object with its fields.
+    /// An ordinary JSON object with one member per field.
     Plain,
     /// `google.protobuf.Any`: a message with an `@type` field.
     Any,
@@ -64,7 +64,7 @@ pub(crate) enum Kind {
     Bytes,
     Message(usize),
     Enum(usize),
-    /// Types of keys and values.
+    /// A map field, with its key and value types.
     Map(Box<(Self, Self)>),
 }
 

@@ -63,7 +63,7 @@ impl Agent {
         }
     }
 
-    /// Restores the registration whenever the agent loses it. Drop this future before [`Self::deregister`].
+    /// Re-registers the gateway whenever the agent loses its registration. Drop this future before [`Self::deregister`].
     pub(crate) async fn keep_registered(&self) -> Infallible {
         if self.plan.registration.is_none() {
             return std::future::pending().await;

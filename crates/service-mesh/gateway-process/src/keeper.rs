@@ -1,10 +1,10 @@
-//! Schedules the checks that restore a lost registration.
+//! Periodically checks that the gateway is still registered with its agent, and re-registers it if not.
 
 use poll::Backoff;
 use std::{convert::Infallible, fmt::Display, time::Duration};
 use tokio::sync::Notify;
 
-/// Interval between checks. An agent can lose the registration without an outage that the gateway notices.
+/// How often the gateway's registration is verified. The agent can lose it without any outage visible to the gateway.
 const INTERVAL: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), INTERVAL);
 

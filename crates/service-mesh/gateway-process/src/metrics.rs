@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-/// The values of the label `reason`.
+/// The values of the `reason` label on the metric of refused connections.
 const REASONS: [(&str, Option<Refusal>); 12] = [
     ("limit", Some(Refusal::Limit)),
     ("source_limit", Some(Refusal::SourceLimit)),
@@ -33,7 +33,7 @@ const REASONS: [(&str, Option<Refusal>); 12] = [
 const BUCKETS_US: [u64; 12] =
     [250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000, 2_500_000, 10_000_000];
 
-/// All counters; every method is lock-free.
+/// The gateway's metric counters. Every method is lock-free.
 #[derive(Default, Debug)]
 pub struct Metrics {
     kinds: [TunnelCounters; Kind::ALL.len()],

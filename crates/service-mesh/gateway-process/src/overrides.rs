@@ -1,4 +1,4 @@
-//! Applies the flags and defaults of `connect gateway` to its plans. Pure.
+//! Applies the flags and defaults of `connect gateway` to the proxy's configuration. Does no I/O.
 
 use crate::{routes::Routes, table::HostPort};
 use proxy_plan::{Address, Balancer, Cluster, Discovery, Ejection, Group, Listener, Resource, Str};

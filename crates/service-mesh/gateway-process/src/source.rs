@@ -25,7 +25,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Requests for plans count as failing once their backoff reaches this.
+/// The retry backoff at which fetching the proxy's configuration from the agent counts as failing.
 const FAILING_BACKOFF: Duration = Duration::from_secs(1);
 /// How long to wait for plans before falling back to the catalog. This leaves enough time to restore a lost registration.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -38,11 +38,11 @@ pub(crate) struct Source {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) overrides: Overrides,
     pub(crate) tasks: Tasks,
-    /// Set once requests for plans have failed repeatedly.
+    /// Set once fetching the proxy's configuration from the agent has failed repeatedly.
     pub(crate) has_failed: SetOnce<()>,
 }
 
-/// Why a request for plans has failed.
+/// Why the proxy's configuration could not be fetched from the agent.
 enum FetchError {
     /// The agent does not know the gateway, refuses its token, or is too old.
     NoPlans(String),

@@ -70,7 +70,7 @@ pub struct RoutingInputs {
     pub datacenter: String,
     /// The DNS domain of servers, without a trailing dot.
     pub domain: String,
-    /// Trust domain; while it is unknown there are no routes for services.
+    /// The mesh's trust domain. No service routes are built until it is known.
     pub trust_domain: Option<String>,
     /// Whether connections to servers are routed.
     pub expose_servers: bool,
@@ -82,16 +82,16 @@ pub struct RoutingInputs {
     pub remote: BTreeMap<String, Vec<RemoteGateway>>,
     /// Services in the local datacenter, by name.
     pub services: BTreeMap<String, Endpoints>,
-    /// Cluster peering.
+    /// The inputs of the routes to and from cluster peers.
     pub peering: Peering,
 }
 
-/// All routes.
+/// The mesh gateway's SNI routing table.
 #[derive(Default, Debug)]
 pub struct Table {
-    /// The healthy backends of each name.
+    /// The route kind and healthy backends for each SNI name.
     routes: BTreeMap<String, (Kind, BTreeSet<HostPort>)>,
-    /// Exported services that have no route because they speak HTTP.
+    /// The exported HTTP services. They get no route, because the gateway would have to terminate TLS for them.
     http_exports: BTreeSet<String>,
 }
 

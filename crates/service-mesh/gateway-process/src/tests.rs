@@ -105,7 +105,7 @@ pub fn host_port(addr: SocketAddr) -> HostPort {
     HostPort { host: addr.ip().to_string(), port: addr.port() }
 }
 
-/// Routes: `server.dc2.consul` to `backends`, `<name>.server.dc1.consul` to each of `servers`.
+/// Builds a table that routes `server.dc2.consul` to `backends`, and `<name>.server.dc1.consul` to each of `servers`.
 pub fn table(backends: &[SocketAddr], servers: &[(&str, SocketAddr)]) -> Table {
     let gateways = backends.iter().map(|a| RemoteGateway { host_port: host_port(*a), serves_servers: true });
     let server =

@@ -7,7 +7,7 @@
 
 /// Maximum size of a `ClientHello` on the wire, in bytes.
 pub const HELLO_BYTES_MAX: usize = 16 << 10;
-/// Longest name (RFC 1035 section 2.3.4).
+/// The longest SNI host name, in bytes (RFC 1035 section 2.3.4).
 pub const NAME_BYTES_MAX: usize = 255;
 
 const RECORD_HEAD: usize = 5;
@@ -59,7 +59,7 @@ impl Peek {
         &self.wire
     }
 
-    /// How many more bytes may be pushed.
+    /// How many more bytes of the ClientHello may be buffered before the size limit is reached.
     pub fn room(&self) -> usize {
         HELLO_BYTES_MAX.saturating_sub(self.wire.len())
     }

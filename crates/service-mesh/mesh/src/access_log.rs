@@ -5,7 +5,7 @@ use proxy_plan::{AccessLog, LogFormat, LogSink};
 use serde_json::Value as Json;
 use types::record::AccessLogs;
 
-/// The default format.
+/// The fields of the default access log format, each with its Envoy command operator.
 const FIELDS: [(&str, &str); 24] = [
     ("start_time", "%START_TIME%"),
     ("route_name", "%ROUTE_NAME%"),

@@ -100,7 +100,7 @@ impl Bootstrap<'_> {
         self.config.text(key).trim()
     }
 
-    /// A user-supplied override: comma-separated JSON values.
+    /// Parses the user's bootstrap override under the proxy config `key`, a comma-separated list of JSON values.
     fn overrides(&self, key: &str) -> Result<Vec<Json>, Refusal> {
         messages(&self.config, key)
     }
@@ -400,7 +400,7 @@ fn listener(name: &str, at: SocketAddr, route: Json) -> Json {
         "name": format!("{name}_listener"), "address": socket(at), "filter_chains": [{ "filters": [filter] }] })
 }
 
-/// Replaces `$NAME` and `${NAME}` by their values.
+/// Expands the environment variables `$NAME` and `${NAME}` in `text`.
 fn expand(text: &str, env: &dyn Fn(&str) -> Option<String>) -> String {
     let (mut out, mut rest) = (String::new(), text);
     while let Some(at) = rest.find('$') {

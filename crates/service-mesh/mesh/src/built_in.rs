@@ -12,7 +12,7 @@ use crate::settings::Settings;
 
 /// The key of a proxy's `Config` that replaces the application's cluster.
 const LOCAL_CLUSTER_KEY: &str = "envoy_local_cluster_json";
-/// Keys of a proxy's `Config` that replace a part of the inbound path.
+/// The escape hatches in a proxy's `Config` that affect inbound traffic.
 const INBOUND_KEYS: [&str; 2] = ["envoy_public_listener_json", LOCAL_CLUSTER_KEY];
 /// The key of an upstream's `Config` that replaces its cluster.
 pub(crate) const CLUSTER_KEY: &str = "envoy_cluster_json";

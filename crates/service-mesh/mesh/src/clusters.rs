@@ -225,7 +225,7 @@ impl Clusters<'_> {
         add_upstream(out, cluster, found, Resolve::ALL);
     }
 
-    /// Adds the cluster of an upstream that names its peer. It has no resolver, so only `DestinationDefaults` applies.
+    /// Adds the cluster of an upstream with a `DestinationPeer`. No service-resolver applies to it, only `DestinationDefaults`.
     pub(crate) fn add_peer(
         &self,
         out: &mut Resources,
@@ -245,7 +245,7 @@ impl Clusters<'_> {
         self.add_import(out, plan, cluster.mesh_gateway, import);
     }
 
-    /// Adds the cluster of an imported service, which is empty while the peer does not export it.
+    /// Adds the cluster of a service imported from a peer. It has no endpoints while the peer does not export the service.
     fn add_import(&self, out: &mut Resources, cluster: Cluster, mesh_gateway: &str, import: Option<&Import>) {
         let Some(import) = import else { return out.add_cluster(plan::empty(&cluster.name), Style::Plain) };
         let tls = Some(self.identity.outgoing_to(out, &import.peer, &import.sni, &import.spiffe_ids));
@@ -329,7 +329,7 @@ impl Clusters<'_> {
         passthroughs
     }
 
-    /// The endpoints of a target; `None` until they are known.
+    /// The endpoints of a discovery chain target; `None` until they have been fetched.
     fn endpoints(&self, target: &Target, preference: &Preference<'_>) -> Option<Vec<Endpoint>> {
         let remote = target.datacenter != self.agent.datacenter;
         let datacenter = remote.then_some(&target.datacenter);
@@ -376,7 +376,7 @@ fn ips<'a>(rows: impl Iterator<Item = &'a CheckServiceNode>) -> BTreeSet<IpAddr>
     rows.filter_map(|row| endpoints::dial_address(row, AddressScope::Lan).0.parse().ok()).collect()
 }
 
-/// Adds the cluster of an upstream with its endpoints, which are `None` while they are not known.
+/// Adds an upstream's cluster and its endpoints. `found` is `None` until the endpoints have been fetched.
 pub(crate) fn add_upstream(
     out: &mut Resources,
     cluster: Cluster,

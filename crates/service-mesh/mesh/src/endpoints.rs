@@ -132,7 +132,7 @@ pub(crate) fn discover(
     None
 }
 
-/// Adds a cluster with its endpoints, which are `None` while they are not known.
+/// Adds a cluster and its endpoints. `found` is `None` until the endpoints have been fetched.
 pub(crate) fn add(
     out: &mut Resources,
     mut cluster: Cluster,

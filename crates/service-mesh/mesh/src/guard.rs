@@ -40,7 +40,7 @@ pub(crate) fn intentions_for(
 }
 
 impl Guard {
-    /// Plans the intentions of a service, and adds the clusters of JWKS servers. `None` while an input is missing.
+    /// Builds a filter chain's access rules from intentions, and adds JWKS clusters. `None` until all inputs have been fetched.
     pub(crate) fn for_chain(
         agent: &AgentContext,
         inputs: &Inputs<'_>,
@@ -70,7 +70,7 @@ impl Guard {
         Some(Self { plan, tokens: providers.filter(), trusted_hops: chain.trusted_hops, via })
     }
 
-    /// Makes an HTTP chain apply the intentions of its virtual hosts. Call it before other filters are added.
+    /// Configures an HTTP filter chain to enforce the intentions set on its virtual hosts. Call it before adding other filters.
     pub(crate) fn protect(&self, http: &mut Http, mesh: Option<&Mesh>) {
         http::accept_from_mesh(http, mesh, self.via);
         http.forwarded_for = (self.trusted_hops > 0).then_some(ForwardedFor::Trust(self.trusted_hops));

@@ -35,7 +35,7 @@ pub(crate) fn listener(
     }
 }
 
-/// A plaintext chain for all connections.
+/// A plaintext filter chain that matches every connection.
 pub(crate) fn chain(handler: Handler) -> Chain {
     Chain { handler, ..Chain::default() }
 }

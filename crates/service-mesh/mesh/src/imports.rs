@@ -52,7 +52,7 @@ impl Import {
     }
 }
 
-/// Keeps only names in the peer's trust domain; `None` if no server name or no identity is left.
+/// Drops the SNIs and SPIFFE IDs in `meta` that are outside the peer's trust domain; `None` if either list ends up empty.
 fn usable(mut meta: PeerMeta, peer: &Peer) -> Option<PeerMeta> {
     let suffix = format!(".external.{}", peer.trust_domain());
     let prefix = format!("spiffe://{}/", peer.trust_domain());

@@ -52,7 +52,7 @@ pub enum ProxyKind {
     Envoy,
     /// The built-in proxy of earlier releases. It reads Envoy's resources, and cannot inspect requests.
     TcpOnly,
-    /// The built-in proxy that executes plans.
+    /// The current built-in proxy, which is configured with `proxy_plan` resources instead of Envoy's.
     Planned {
         /// The plan format version.
         format: u32,
@@ -68,7 +68,7 @@ impl ProxyKind {
     }
 }
 
-/// A value to fetch and then watch.
+/// A piece of data that a proxy's configuration depends on. It is fetched once and then watched.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
     /// A query of the replicated state.
@@ -86,7 +86,7 @@ pub enum Input {
         tenancy: Tenancy,
         /// The service name.
         service: Str,
-        /// Host names that clients outside the mesh use.
+        /// Extra DNS SANs: the host names by which clients outside the mesh connect.
         hosts: Vec<Str>,
     },
     /// Health checks exposed through a proxy.
@@ -126,7 +126,7 @@ pub trait InputSource {
     fn get(&self, input: &Input) -> Option<InputValue>;
 }
 
-/// Reads inputs and records which were requested.
+/// Reads the inputs of a proxy's configuration, and records each as a dependency to watch.
 pub(crate) struct Inputs<'a> {
     source: &'a dyn InputSource,
     dependencies: RefCell<HashSet<Input>>,
@@ -227,7 +227,7 @@ impl<'a> Inputs<'a> {
         self.read(Query::ConfigEntries { tenancy: tenancy.clone(), kind: Some(kind) })
     }
 
-    /// Entries of one kind in the namespace, followed by the partition-wide ones.
+    /// The config entries of `kind` in the tenancy's namespace, followed by the partition-wide entries of that kind.
     pub(crate) fn shared(&self, tenancy: &Tenancy, kind: EntryKind) -> Option<Arc<QueryResult>> {
         let (own, partition) = (self.entries(tenancy, kind), tenancy.node_scope());
         if *tenancy == partition {
@@ -301,7 +301,7 @@ pub(crate) fn entry_body(result: &QueryResult) -> Option<&EntryBody> {
     }
 }
 
-/// Entries of one kind, with their names.
+/// The names and bodies of the config entries in `result` that `of` selects.
 pub(crate) fn bodies<'a, T>(
     result: &'a QueryResult,
     of: impl Fn(&'a EntryBody) -> Option<T>,

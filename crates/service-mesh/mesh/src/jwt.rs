@@ -28,7 +28,7 @@ use types::{
 
 const BASE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The usable providers of a listener.
+/// The JWT providers of a listener that have a usable configuration.
 #[derive(Default)]
 pub(crate) struct Providers {
     pub(crate) issuers: Issuers,
@@ -104,7 +104,7 @@ impl Providers {
         Some(())
     }
 
-    /// Adds a provider, and the cluster of its JWKS server to `out`.
+    /// Adds a JWT provider to this set, and the cluster of its JWKS server to `out`.
     fn add(
         &mut self,
         name: &str,
@@ -217,7 +217,7 @@ fn remote_keys(cluster: &str, server: &Server<'_>) -> RemoteKeys {
     let retry = remote.retry_policy.as_ref().map(|policy| {
         let back_off = policy.back_off.as_ref().map(|b| {
             let max = positive_nanos(b.max_interval.0);
-            // The base interval must not exceed the maximum.
+            // Cap the default base interval of the retry backoff, as it must not exceed the configured maximum.
             let default = max.map_or(BASE_INTERVAL, |max| max.min(BASE_INTERVAL));
             BackOff { base: positive_nanos(b.base_interval.0).or(Some(default)), max }
         });

@@ -1,6 +1,6 @@
 //! The xDS resource types.
 
-/// Name of the secret with the local roots.
+/// The name of the SDS secret that holds the local CA roots.
 pub(crate) const ROOTS: &str = "roots";
 
 /// A resource type, in send order: each type refers only to earlier ones.

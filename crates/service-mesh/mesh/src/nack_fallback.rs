@@ -79,7 +79,7 @@ fn listener_rules(routes: &Json) -> Option<&Json> {
     routes["typed_per_filter_config"].get(LISTENER_ACCESS)
 }
 
-/// The access rules of a resource, per entry point; `None` if it has none.
+/// The RBAC rules of a listener or route configuration, as text for comparison; `None` if it has none.
 pub(crate) fn guards(kind: Kind, value: &Json) -> Option<String> {
     let found: Vec<(&Json, Vec<&Json>)> = match kind {
         Kind::Listener => items(value, ["filter_chains", "filterChains"]).map(guards_of_chain).collect(),
@@ -150,7 +150,7 @@ fn rbac_settings(kind: Kind, value: &mut Json) -> Vec<&mut Map<String, Json>> {
     filters.into_iter().filter_map(|filter| filter["typed_config"].as_object_mut()).collect()
 }
 
-/// Removes user-supplied conditions from the rules.
+/// Removes user-supplied conditions, which the proxy may reject, from a resource's RBAC rules.
 fn simplify(kind: Kind, value: &mut Json) {
     for filters in list(value, "filter_chains").flat_map(requests) {
         // Without the JWT filter no token is verified, so the rules treat every request as having none.
@@ -190,7 +190,7 @@ fn simplify_principal(principal: &mut Json, value: bool) {
     }
 }
 
-/// Whether every proxy accepts a condition: it has no regular expression and no user-named header.
+/// Whether an RBAC condition is sure to be accepted by any proxy: it has no regular expression and no user-supplied header name.
 fn is_plain(rule: &Json) -> bool {
     let Some((kind, of)) = rule.as_object().and_then(|rule| rule.iter().next()) else { return false };
     match kind.as_str() {
@@ -206,7 +206,7 @@ fn is_plain(rule: &Json) -> bool {
     }
 }
 
-/// Copies the rules of `new` into `old`. Drops entry points that no longer exist or cannot hold the rules.
+/// Copies the RBAC rules of `new` into `old`. Drops filter chains that are absent from `new` or cannot hold the rules.
 fn replace(kind: Kind, old: &mut Json, new: &Json) -> Option<()> {
     if kind == Kind::Route {
         // A gateway's per-route rules cannot be mapped reliably onto another route configuration.

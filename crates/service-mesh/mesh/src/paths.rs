@@ -63,7 +63,7 @@ pub(crate) fn rewrite_guard(route: &Route) -> Option<Route> {
     Some(Route { matches, action: Action::Respond(400, Str::default()), ..Route::default() })
 }
 
-/// Matches a request target in which `..` follows the prefix and ends a segment.
+/// A regular expression for paths in which `prefix` is followed by `..`, possibly percent-encoded, at the end of a segment.
 fn parent_after(prefix: &str) -> String {
     let literal: String = prefix.chars().map(|c| format!(r"\x{{{:x}}}", u32::from(c))).collect();
     format!(r"(?i){literal}(?:\.|%2e){{2}}(?:(?:[/\\;?#]|%2f|%5c|%3b).*)?")

@@ -28,7 +28,7 @@ impl Upstreams<'_> {
         upstream: &Upstream,
     ) -> (Handler, Option<IpAddr>) {
         let (own, service) = (self.clusters.tenancy, &upstream.destination_name);
-        // Peerings belong to the proxy's partition.
+        // Ignore the upstream's partition, because the peering belongs to the proxy's own partition.
         let owner = own.named("", &upstream.destination_namespace);
         let host = format!("{service}.{}.{}", owner.namespace(), upstream.destination_peer);
         let peer = peers::named(peers, &upstream.destination_peer);

@@ -25,21 +25,21 @@ pub struct PlanResponse {
     pub nonce: Str,
 }
 
-/// The state of one stream.
+/// The server-side state of a built-in proxy's configuration stream.
 #[derive(Default)]
 pub struct PlanSession {
     /// The version of each resource that the proxy has or was sent; `None` until it subscribes.
     has: Option<HashMap<Str, Str>>,
-    /// The nonce of the outstanding response.
+    /// The nonce of the response that the proxy has not acknowledged yet.
     sent: Option<Str>,
     responses: u64,
-    /// The resources have not changed since they were last compared.
+    /// Whether the current resources have already been diffed against the versions that the proxy has.
     is_compared: bool,
     refusal: Option<Str>,
 }
 
 impl Resources {
-    /// All plans, by [`proxy_plan::Resource::key`].
+    /// All resources for the built-in proxy, by [`proxy_plan::Resource::key`].
     pub fn plans(&self) -> impl Iterator<Item = (Str, &Arc<Resource>)> {
         Kind::ALL.into_iter().flat_map(|kind| {
             self.of_kind(kind)
@@ -92,7 +92,7 @@ impl PlanSession {
         self.refusal.as_ref()
     }
 
-    /// The next response, if one is due. The first is sent even if it is empty.
+    /// The next configuration update to send to the proxy, if any. The first response is sent even if it is empty.
     pub fn next(&mut self, resources: &Resources) -> Option<PlanResponse> {
         let has = self.has.as_mut().filter(|_| self.sent.is_none() && !self.is_compared)?;
         self.is_compared = true;

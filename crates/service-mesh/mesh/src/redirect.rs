@@ -19,7 +19,7 @@ pub const CHAINS: [(&str, &str); 2] =
 pub enum Family {
     /// IPv4.
     V4,
-    /// IPv6. Only the built-in proxy accepts these connections.
+    /// IPv6. Only the built-in proxy accepts redirected IPv6 connections.
     V6,
 }
 
@@ -68,7 +68,7 @@ impl fmt::Display for Network {
 /// Where traffic is redirected, and which traffic is excluded.
 #[derive(Default, Debug)]
 pub struct Plan {
-    /// Excluded user IDs; must include the proxy's.
+    /// The user IDs whose traffic is not redirected. Must include the proxy's own user.
     pub users: BTreeSet<u32>,
     /// Port of the proxy's inbound listener.
     pub inbound: u16,

@@ -18,7 +18,7 @@ use types::Str;
 pub struct Resource {
     /// A digest of the content. A resource with access rules has a second digest of only those rules; see `guard_of`.
     pub version: Str,
-    /// Envoy's message, or the JSON of a plan.
+    /// The encoded resource: protobuf for Envoy, or JSON for the built-in proxy.
     pub bytes: Vec<u8>,
     /// The dependent resources that a proxy waits for each time it receives this one.
     pub children: Vec<(Kind, Str)>,
@@ -87,11 +87,11 @@ pub struct Resources {
     extensions: Extensions,
     tracing: TracingHatches,
     writer: Writer,
-    /// Set if the proxy executes plans instead of Envoy's messages.
+    /// State specific to the built-in proxy; `None` if the proxy takes Envoy's resources.
     plans: Option<Box<Plans>>,
-    /// The listener on each address.
+    /// The name of the listener bound to each address, for detecting conflicts.
     bound: BTreeMap<SocketAddr, Str>,
-    /// See [`Self::keep_nothing`].
+    /// Whether falling back to the proxy's previous listeners is disabled; see [`Self::keep_nothing`].
     keeps_nothing: bool,
 }
 

@@ -13,7 +13,7 @@ use proxy_plan::{Filter, Route, RouteTable, Routes, VirtualHost};
 use service_config::chain::Chain;
 use types::entry::RouteDefaults;
 
-/// The routes of a chain that apply to every caller, tried in order. An invalid value is left out and reported.
+/// The routes of a discovery chain that apply to every caller, in match order. Invalid values are omitted and reported.
 pub(crate) fn of_chain(out: &mut Resources, chain: &Chain) -> Vec<Route> {
     reported(out, &chain.service, plan::of_chain(chain, chain.route_defaults.as_ref(), |_| false))
 }
@@ -41,7 +41,7 @@ fn reported(out: &mut Resources, service: &str, (routes, left_out): (Vec<Route>,
     routes
 }
 
-/// Reports the first of the values that were left out of a service's routes.
+/// Reports that invalid values were omitted from a service's routes, quoting the first.
 pub(crate) fn report(out: &mut Resources, service: &str, left_out: &[String]) {
     if let Some(first) = left_out.first() {
         out.report(Kind::Route, service, format!("{} value(s) left out: {first}", left_out.len()));

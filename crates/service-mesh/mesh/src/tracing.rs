@@ -1,4 +1,4 @@
-//! `Tracing` of proxy-defaults.
+//! Builds a proxy's tracing configuration from the `Tracing` block of `proxy-defaults`.
 
 pub(crate) mod hatches;
 
@@ -22,7 +22,7 @@ const CLUSTER: &str = "local_otel_tracing";
 pub(crate) struct Traced(Result<(Tracing, Cluster), String>);
 
 impl Traced {
-    /// `None` if `defaults` do not turn tracing on, or the proxy is an Envoy with its own provider.
+    /// Reads the tracing settings; `None` if `proxy-defaults` does not enable tracing, or the proxy is an Envoy with its own tracer.
     pub(crate) fn new(
         agent: &AgentContext,
         defaults: &QueryResult,

@@ -32,7 +32,7 @@ use types::{
 };
 
 const PORT: i64 = 15_001;
-/// The cluster that connects to the address that was dialed.
+/// The name of the passthrough cluster, which connects to the address that the application originally dialed.
 pub(crate) const ORIGINAL: &str = "original-destination";
 
 fn virtual_addresses(addresses: &VirtualAddresses) -> Vec<IpAddr> {
@@ -45,8 +45,8 @@ pub(crate) fn dialed(addresses: Vec<IpAddr>, port: Option<u16>, handler: Handler
 }
 
 impl Upstreams<'_> {
-    /// Adds the listener, with a filter chain for each service that may be called, by its virtual addresses. With `mesh_only`,
-    /// connections to other addresses are closed.
+    /// Adds the outbound listener. Each service that the proxy may call gets a filter chain that matches its virtual IPs.
+    /// With `mesh_only`, connections to other addresses are closed.
     pub(crate) fn add_redirected(
         &self,
         out: &mut Resources,

@@ -228,7 +228,7 @@ impl Upstreams<'_> {
         Ok(Handler::Http(http))
     }
 
-    /// The only route of an upstream that has no chain.
+    /// The catch-all route to `cluster`, for an upstream without a discovery chain.
     pub(crate) fn default_route(&self, cluster: &str) -> Route {
         catch_all(to_cluster(cluster, self.route_defaults.as_ref()))
     }

@@ -1,4 +1,4 @@
-//! Translates plans into the JSON form of Envoy's messages. Nothing here decides what a proxy does.
+//! Translates `proxy_plan` resources into the JSON form of Envoy's messages. It only encodes, and makes no policy decisions.
 
 pub(crate) mod access_log;
 pub(crate) mod cluster;
@@ -27,6 +27,6 @@ pub(crate) struct Writer {
     pub(crate) sourced_metadata: bool,
     /// Whether an extension, a log or a trace may read the caller's identity from dynamic metadata.
     pub(crate) reads_metadata: bool,
-    /// Whether filter chains carry their access plan as metadata, for the TCP-only built-in proxy.
+    /// Whether to embed each filter chain's access policy in its metadata, where the older TCP-only built-in proxy reads it.
     pub(crate) embeds_access: bool,
 }

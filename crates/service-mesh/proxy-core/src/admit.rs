@@ -50,7 +50,7 @@ pub struct Arrival<'a> {
 #[derive(Clone, Copy)]
 pub struct AmbiguousFraming;
 
-/// An accepted request.
+/// A request that has been validated and normalized.
 #[derive(Clone, Debug)]
 pub struct Admitted {
     /// The request head.
@@ -84,7 +84,7 @@ impl Arrival<'_> {
         Ok(Admitted { head, client })
     }
 
-    /// Whether only a proxy may set this header.
+    /// Whether a header must be stripped from client requests, because only a proxy may set it.
     fn is_untrusted(&self, name: &str) -> bool {
         let is_claim = |filter: &Filter| matches!(filter, Filter::Jwt(jwt) if jwt.claim_headers.iter().any(|h| h == name));
         match name.strip_prefix("x-envoy-") {

@@ -21,7 +21,7 @@ use std::borrow::Cow;
 const PARTIAL_BODY: HeaderName = HeaderName::from_static("x-envoy-auth-partial-body");
 const HEADERS_TO_REMOVE: &str = "x-envoy-auth-headers-to-remove";
 
-/// The start of a request's body.
+/// The leading part of a request body, buffered for an external authorizer.
 #[derive(Clone, Debug)]
 pub struct BodyPrefix {
     /// The body's first bytes, up to the authorizer's limit.
@@ -61,7 +61,7 @@ enum Edit {
     Append,
 }
 
-/// A change of one header.
+/// A header modification requested by an external authorizer.
 #[derive(Debug)]
 pub struct HeaderEdit(Edit, HeaderName, HeaderValue);
 
@@ -82,7 +82,7 @@ impl HeaderEdit {
     }
 }
 
-/// The changes to an allowed request and its response.
+/// The modifications that an external authorizer makes to a request that it allows, and to the response.
 #[derive(Default, Debug)]
 pub struct Allowed {
     request: Vec<HeaderEdit>,

@@ -47,7 +47,7 @@ fn fraction(n: u64) -> f64 {
     (n >> 11) as f64 / (1_u64 << 53) as f64
 }
 
-/// An endpoint as the plan describes it.
+/// An endpoint's configured load balancing attributes, such as health and weight.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the fields of the plan")]
 pub struct Placement {
@@ -58,7 +58,7 @@ pub struct Placement {
     pub share: Option<(u32, u32)>,
 }
 
-/// An endpoint with its state.
+/// An endpoint in the load balancer, with its runtime state.
 pub struct Member<H> {
     /// The endpoint's runtime state.
     pub host: H,
@@ -98,7 +98,7 @@ pub struct Criteria<'a> {
     pub avoid: &'a [u64],
 }
 
-/// The endpoints of one cluster.
+/// The load balancer over one cluster's endpoints.
 pub struct Balancer<H> {
     members: Vec<Member<H>>,
     /// The indexes of the members that receive traffic, with cumulative weights.
@@ -288,7 +288,7 @@ impl<H: Host> Balancer<H> {
                 if is_first_try {
                     self.turn = Some(turn + 1);
                 }
-                // Multiples of the golden ratio spread evenly over any interval.
+                // Weighted round robin: successive multiples of the golden ratio, modulo 1, spread the picks evenly over the total weight.
                 let weighted = || by_weight(fraction(turn.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
                 if self.is_uniform { (turn % count as u64) as usize } else { weighted() }
             }

@@ -59,12 +59,12 @@ pub struct PeerCertificate {
 const PEM_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'*');
 
 impl PeerCertificate {
-    /// The hash in hexadecimal.
+    /// The certificate's hash in hexadecimal.
     pub fn fingerprint(&self) -> String {
         self.hash.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The first `count` certificates as URL-encoded PEM.
+    /// The first `count` certificates of the client's chain, as URL-encoded PEM.
     pub fn encoded(&self, count: usize) -> String {
         let mut pem = String::new();
         for der in self.chain.iter().take(count) {

@@ -60,7 +60,7 @@ pub struct Rules<'a> {
 pub struct Decision {
     /// The matched route.
     pub route: Option<Position>,
-    /// An injected delay before anything else happens.
+    /// The fault injection delay to wait before acting on this decision.
     pub delay: Duration,
     /// A local reply that replaces the route's action.
     pub reply: Option<Box<Reply>>,
@@ -106,7 +106,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Applies the changes of an authorizer that has allowed the request, and the remaining filters.
+    /// Resumes a request that an external authorizer has allowed: applies the authorizer's edits, then the remaining filters.
     pub fn resume(
         &self,
         allowed: Allowed,
@@ -143,7 +143,7 @@ impl<'a> Rules<'a> {
         self.run(at + 1, found, request, environment, decision);
     }
 
-    /// Applies the filters from `first` on, until one stops the request.
+    /// Runs the HTTP filters from index `first` on, until a filter stops the request.
     fn run(
         &self,
         first: usize,

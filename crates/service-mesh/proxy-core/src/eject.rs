@@ -25,7 +25,7 @@ pub struct Streaks {
 }
 
 impl Streaks {
-    /// Counts an observation, and returns whether the endpoint is to be ejected.
+    /// Records the outcome of a request or connection, and returns whether outlier detection should eject the endpoint.
     pub fn record(&mut self, plan: &Ejection, observation: Observation, rng: &mut dyn RngCore) -> bool {
         let status = match observation {
             Observation::Status(status) => status,

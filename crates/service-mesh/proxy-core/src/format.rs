@@ -32,7 +32,7 @@ pub struct Record {
     pub details: &'static str,
     /// The client's address according to trusted proxies.
     pub client: Option<IpAddr>,
-    /// The cluster.
+    /// The name of the upstream cluster.
     pub cluster: Option<Str>,
     /// The last endpoint that was tried.
     pub host: Option<Str>,

@@ -82,7 +82,7 @@ impl Frames {
     }
 }
 
-/// The start of a header block (RFC 7541).
+/// A cursor over the leading bytes of an HPACK header block (RFC 7541).
 struct Block<'a> {
     bytes: &'a [u8],
     at: usize,

@@ -54,7 +54,7 @@ impl Head {
         text(self.headers.get(header::HOST))
     }
 
-    /// `http` or `https`, as the first proxy received it.
+    /// The scheme that the original client used, `http` or `https`, from `x-forwarded-proto`.
     pub fn scheme(&self) -> &'static str {
         if text(self.headers.get("x-forwarded-proto")).eq_ignore_ascii_case("https") {
             "https"

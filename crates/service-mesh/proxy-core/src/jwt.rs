@@ -84,7 +84,7 @@ fn after<'a>(value: &'a HeaderValue, prefix: &str) -> Option<&'a str> {
     Some(value.split_once(prefix)?.1.trim_start())
 }
 
-/// The tokens that a request has for a provider.
+/// Extracts the JWTs from the places in a request where `provider` expects them.
 pub fn find<'a>(provider: &'a Provider, head: &'a Head) -> Vec<&'a str> {
     let (headers, parameters) = locations(provider);
     let mut out = Vec::new();
@@ -180,7 +180,7 @@ pub(crate) fn verify(
     Ok(out)
 }
 
-/// Replaces a verified token by the headers that its provider sets.
+/// Sets the provider's claim and payload headers for a verified JWT, and strips the JWT unless the provider forwards it.
 fn forward(provider: &Provider, head: &mut Head, claims: &Json, payload: &[u8]) {
     if !provider.forward {
         let (headers, parameters) = locations(provider);

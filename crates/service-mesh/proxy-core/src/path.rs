@@ -29,7 +29,7 @@ fn unescape(path: &str, wanted: fn(u8) -> bool) -> String {
     out + rest
 }
 
-/// The path with `%2F` and `%5C` replaced; `None` if it has neither.
+/// The path with `%2F` and `%5C` decoded; `None` if it has neither.
 pub(crate) fn unescape_slashes(path: &str) -> Option<String> {
     path.contains('%').then(|| unescape(path, |b| matches!(b, b'/' | b'\\'))).filter(|new| new != path)
 }
@@ -48,7 +48,7 @@ pub(crate) fn canonical(path: &str) -> Option<Cow<'_, str>> {
             (_, Some(decoded)) if is_unreserved(decoded) => {
                 plain.push(decoded.into());
                 at += 2;
-                // A stray `%` must not join decoded digits into a new escape, as in `%%32%65`.
+                // A stray `%` must not combine with decoded hex digits into a new escape: `%%32%65` would otherwise become `%2e`.
                 let from = plain.len().saturating_sub(3);
                 let stray = plain[from..].rfind('%').map(|found| from + found);
                 if let Some(stray) = stray.filter(|_| decoded.is_ascii_hexdigit())

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 /// The index of a virtual host, and of the route if it has its own limit.
 pub(crate) type Scope = (usize, Option<usize>);
 
-/// The buckets of one route table, by caller. Callers without an identity share the empty name.
+/// The rate limit token buckets of one route table, by caller. Callers without an identity share the bucket named "".
 #[derive(Default)]
 pub(crate) struct Limiters(Mutex<BTreeMap<Scope, LruCache<Str, Bucket>>>);
 
@@ -18,7 +18,7 @@ struct Bucket {
 }
 
 impl Limiters {
-    /// Takes a token, if there is one.
+    /// Takes a token from the bucket for this request. Returns false if the rate limit is exceeded.
     pub(crate) fn take(&self, scope: Scope, limit: RateLimit, caller: Option<&str>, now: Duration) -> bool {
         let mut all = self.0.lock();
         let buckets = all.entry(scope).or_insert_with(LruCache::unbounded);

@@ -19,7 +19,7 @@ pub enum Outcome<'a> {
     Reset,
 }
 
-/// Whether an outcome meets one of the conditions of a policy.
+/// Whether the outcome of an upstream attempt meets one of the policy's retry conditions.
 pub fn is_retriable(policy: &Retry, outcome: Outcome<'_>) -> bool {
     let Outcome::Response(status, headers) = outcome else {
         return policy.on.iter().any(|on| match on {

@@ -16,7 +16,7 @@ use std::{
 /// The index of a virtual host in its table, and of a route within the host.
 pub type Position = (usize, usize);
 
-/// The index of one route table, and the state of its rate limits.
+/// A route table's virtual hosts indexed by domain, and the state of its rate limits.
 #[derive(Default)]
 pub struct Router {
     exact: HashMap<Str, usize>,

@@ -14,7 +14,7 @@ const QUERY_ESCAPES: &AsciiSet = &AsciiSet::EMPTY.add(b'"').add(b'<').add(b'>');
 /// Characters that the `http` crate rejects in a path. Normalization would escape them anyway.
 const PATH_ESCAPES: &AsciiSet = &AsciiSet::EMPTY.add(b'<').add(b'>').add(b'`');
 
-/// A request extension with the target that the client sent, if the request's URI could not hold it.
+/// A request extension that holds the client's original request target when `http::Uri` cannot represent it.
 #[derive(Clone)]
 pub struct RawTarget(pub Vec<u8>);
 

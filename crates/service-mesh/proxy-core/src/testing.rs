@@ -22,7 +22,7 @@ pub(crate) fn rng() -> SmallRng {
     SmallRng::seed_from_u64(1)
 }
 
-/// `line` is a method and a target.
+/// Builds a request head. `line` is the method and the request target, such as `GET /`.
 pub(crate) fn parts(line: &str, headers: &[(&str, &str)]) -> http::request::Parts {
     let (method, target) = line.split_once(' ').unwrap();
     let request = http::Request::builder().method(method).uri(target);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use types::Str;
 
-/// The key of the plan in the `filter_metadata` of a filter chain for the built-in proxy.
+/// The `filter_metadata` key under which a filter chain carries its access policy for the built-in proxy.
 pub const METADATA_KEY: &str = "praetor.access";
 
 /// The access policy of one filter chain.
@@ -23,7 +23,7 @@ pub struct Access {
     pub rules: Vec<Rule>,
 }
 
-/// One intention.
+/// The access rule that corresponds to one intention.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
@@ -39,7 +39,7 @@ pub struct Rule {
 pub enum Source {
     /// Callers that present a certificate for one of these services.
     Services(Services),
-    /// These services of a peer, as reported by a mesh gateway.
+    /// Callers from a peer, identified by the `x-forwarded-client-cert` header that a local mesh gateway sets.
     Forwarded(Gateways, Services),
     /// A mesh gateway whose forwarded caller is none of these services.
     Unidentified(Gateways, Vec<Services>),
@@ -47,7 +47,7 @@ pub enum Source {
     Plaintext,
 }
 
-/// Services in any datacenter. Names ignore ASCII case.
+/// A pattern that matches calling services in any datacenter. Names are compared ignoring ASCII case.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Services {
@@ -88,7 +88,7 @@ pub enum Decision {
     },
 }
 
-/// One step of a conditional decision.
+/// A permission of an intention: a condition, and whether the calls that match it are allowed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Permission {

@@ -1,4 +1,4 @@
-//! External authorization. It needs plan format 2.
+//! External authorization settings. They require version 2 of the plan format.
 
 use crate::access::Text;
 use std::time::Duration;
@@ -29,7 +29,7 @@ plans! {
     pub enum AuthorizerProtocol {
         /// The authorizer receives a copy of the request, and allows it by returning 200.
         Http(HttpAuthorizer),
-        /// `envoy.service.auth.v3.Authorization`
+        /// The gRPC service `envoy.service.auth.v3.Authorization`.
         Grpc {
             /// The `:authority` of check requests; defaults to the cluster name.
             authority: Option<Str>,

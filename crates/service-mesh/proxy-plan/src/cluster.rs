@@ -17,7 +17,7 @@ plans! {
         Catalog,
         /// The proxy resolves host names.
         Dns {
-            /// The host names.
+            /// The endpoint groups whose host names the proxy resolves.
             groups: Vec<Group>,
             /// Whether all of a name's addresses become endpoints, instead of only the first address.
             all: bool,
@@ -26,7 +26,7 @@ plans! {
         },
         /// The address that the client dialed.
         OriginalDestination,
-        /// The first of these clusters that has a healthy endpoint.
+        /// An aggregate cluster: traffic goes to the first of the named clusters that has a healthy endpoint.
         Failover(Vec<Str>),
         /// The AWS Lambda endpoint of a region. Only Envoy can call it.
         Lambda(Str),
@@ -64,13 +64,13 @@ sparse_plans! {
         pub name: Str,
         /// The source of the cluster's endpoints.
         pub discovery: Discovery,
-        /// `None` for plaintext.
+        /// The TLS settings of upstream connections; `None` for plaintext.
         pub tls: Option<Box<ClientTls>>,
         /// The connect timeout, including the TLS handshake.
         pub connect_timeout: Option<Duration>,
         /// Circuit breakers. `None` and unset limits both mean the defaults.
         pub breakers: Option<Breakers>,
-        /// `None` turns outlier detection off.
+        /// The outlier detection settings; `None` turns it off.
         pub ejection: Option<Ejection>,
         /// The panic threshold: below this percentage of healthy endpoints, all endpoints are used.
         pub panic_percent: Option<u32>,
@@ -84,7 +84,7 @@ sparse_plans! {
         pub protocol: UpstreamProtocol,
         /// Limits of each HTTP connection.
         pub pool: HttpPool,
-        /// `None` sends no TCP keepalives.
+        /// The TCP keepalive settings; `None` sends no keepalives.
         pub keepalive: Option<Keepalive>,
     }
 
@@ -115,7 +115,7 @@ sparse_plans! {
     /// Outlier detection.
     #[derive(Copy)]
     pub struct Ejection {
-        /// How often ejected endpoints are reviewed.
+        /// How often ejected endpoints are considered for return to the load balancer.
         pub interval: Option<Duration>,
         /// The base ejection time, which is multiplied by the number of recent ejections.
         pub base_time: Option<Duration>,
@@ -135,7 +135,7 @@ sparse_plans! {
         pub by_policy: bool,
     }
 
-    /// Raises the weight of a new endpoint gradually.
+    /// Slow start settings, which raise the weight of a new endpoint gradually.
     #[derive(Copy)]
     pub struct WarmUp {
         /// The time until an endpoint reaches its full weight.
@@ -157,7 +157,7 @@ sparse_plans! {
         pub streams: Option<u32>,
     }
 
-    /// TCP keepalives. `None` is the system's setting.
+    /// TCP keepalive settings. A field that is `None` uses the operating system's default.
     #[derive(Copy)]
     #[allow(missing_docs, reason = "the socket options")]
     pub struct Keepalive {
@@ -176,7 +176,7 @@ sparse_plans! {
 
     /// Endpoints with the same priority and locality weight.
     pub struct Group {
-        /// Only the lowest priority with a healthy endpoint gets traffic. Priorities start at 0 and have no gaps.
+        /// The group's priority level, numbered from 0 without gaps. Only the lowest level with a healthy endpoint gets traffic.
         pub priority: u32,
         /// The locality pattern of the group, and its weight within the priority.
         pub share: Option<(Str, u32)>,
@@ -184,7 +184,7 @@ sparse_plans! {
         pub endpoints: Vec<Endpoint>,
     }
 
-    /// One instance or gateway.
+    /// An endpoint of a cluster: a service instance or a gateway.
     pub struct Endpoint {
         /// An IP address, or a host name with [`Discovery::Dns`].
         pub host: Str,

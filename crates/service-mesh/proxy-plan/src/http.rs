@@ -16,7 +16,7 @@ plans! {
         #[default]
         Http,
         Http2,
-        /// Also bridges gRPC over HTTP/1.1.
+        /// gRPC. The proxy also bridges gRPC calls from HTTP/1.1 clients.
         Grpc,
     }
 
@@ -34,7 +34,7 @@ plans! {
         /// The header is removed.
         #[default]
         Remove,
-        /// The client's certificate is appended, with its subject, chain and names.
+        /// Appends the client's certificate, with its subject, chain and SANs, to the XFCC header.
         Append,
         /// Access rules read the header, but it is not forwarded to the application.
         Consume,
@@ -77,11 +77,11 @@ plans! {
         Cors,
         /// Applies [`Route::fault`](crate::Route::fault).
         RouteFault,
-        /// Applies this item of [`VirtualHost::callee_faults`](crate::VirtualHost::callee_faults), if the request asks for it.
+        /// Injects the fault at this index of [`VirtualHost::callee_faults`](crate::VirtualHost::callee_faults), if requested.
         CalleeFault(u32),
         /// Applies a fault to every request.
         Fault(Fault),
-        /// Verifies tokens, unless the route [skips](crate::Route::skip_jwt) that.
+        /// Verifies JWTs, unless the route sets [`skip_jwt`](crate::Route::skip_jwt).
         Jwt(Box<Jwt>),
         /// Applies [`RouteTable::access`].
         ListenerAccess,
@@ -95,7 +95,7 @@ plans! {
         RateLimit,
         /// Denies a path in which an application may still see a `..` segment, as in `..%2f` or `..;x`.
         DenyAmbiguous {
-            /// Also denies an authority that is not a plain host with an optional numeric port.
+            /// Whether to also deny requests whose authority is not a plain host with an optional numeric port.
             host: bool,
         },
         /// Calls an external authorizer.
@@ -106,14 +106,14 @@ plans! {
             arn: Str,
             /// Whether to send the raw request body instead of an event that describes the request.
             payload_passthrough: bool,
-            /// The caller does not wait for the result.
+            /// Whether the Lambda function is invoked asynchronously, without waiting for its result.
             asynchronous: bool,
         },
     }
 }
 
 sparse_plans! {
-    /// Routes the requests of a connection.
+    /// The HTTP settings of a filter chain, like Envoy's HTTP connection manager.
     pub struct Http {
         /// The metric name prefix.
         pub stat_prefix: Str,
@@ -131,14 +131,14 @@ sparse_plans! {
         pub forwarded_for: Option<ForwardedFor>,
         /// The access log, written when a request ends.
         pub access_log: Option<Box<AccessLog>>,
-        /// `None` exports no spans.
+        /// The tracing settings; `None` exports no spans.
         pub tracing: Option<Box<Tracing>>,
     }
 
-    /// How a request is normalized. Rules, routes and the upstream all get the result.
+    /// How a request is normalized. Access rules, routing and the upstream all see the normalized request.
     #[derive(Copy)]
     pub struct Normalization {
-        /// Resolves dot segments, backslashes and needless escapes.
+        /// Whether to normalize the path: dot segments, backslashes and unnecessary percent-encoding.
         pub path: bool,
         /// Merges adjacent slashes.
         pub merge_slashes: bool,

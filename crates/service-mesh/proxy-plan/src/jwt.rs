@@ -5,7 +5,7 @@ use std::time::Duration;
 use types::Str;
 
 plans! {
-    /// The keys of a provider.
+    /// Where a JWT provider's verification keys come from.
     pub enum Keys {
         /// A key set that is available locally.
         Local(Source),
@@ -15,7 +15,7 @@ plans! {
 }
 
 sparse_plans! {
-    /// The providers of a listener.
+    /// The JWT authentication settings of a listener.
     pub struct Jwt {
         /// The lowercase names of headers that are set from tokens. Client-supplied values are removed even if no provider is usable.
         pub claim_headers: Vec<Str>,
@@ -33,7 +33,7 @@ sparse_plans! {
         pub reject: bool,
     }
 
-    /// An issuer of tokens.
+    /// A JWT provider: an issuer, its keys, and where requests carry its tokens.
     pub struct Provider {
         /// The name by which conditions refer to the provider.
         pub name: Str,
@@ -46,9 +46,9 @@ sparse_plans! {
         /// Headers that carry a token, each with its value prefix. If no location is set, the defaults are `Authorization: Bearer`
         /// and the query parameter `access_token`.
         pub headers: Vec<(Str, Str)>,
-        /// Query parameters with a token.
+        /// The names of the query parameters that may carry a JWT.
         pub parameters: Vec<Str>,
-        /// Cookies with a token.
+        /// The names of the cookies that may carry a JWT.
         pub cookies: Vec<Str>,
         /// Whether a verified token is forwarded to the upstream.
         pub forward: bool,

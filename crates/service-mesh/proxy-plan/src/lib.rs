@@ -47,13 +47,13 @@ pub mod xds {
 
 /// The plan format version. A proxy advertises its version, and the agent fails closed for anything that version cannot express.
 pub const FORMAT: u32 = 2;
-/// The key of [`FORMAT`], as a decimal string, in the metadata of an xDS node.
+/// The xDS node metadata key under which a proxy reports its [`FORMAT`], as a decimal string.
 pub const FORMAT_KEY: &str = "plan_format";
 /// The xDS type URL of all plans. With a single type, one response can update a listener, its routes and clusters atomically.
 pub const TYPE_URL: &str = "type.googleapis.com/praetor.plan.Resource";
 
 plans! {
-    /// A plan that is sent and replaced as a whole.
+    /// A unit of proxy configuration that is sent and replaced as a whole, like an xDS resource.
     #[allow(missing_docs, reason = "each variant holds its type")]
     pub enum Resource {
         Secret(Secret),
@@ -78,7 +78,7 @@ impl Resource {
     }
 }
 
-/// Changes that take effect together.
+/// A set of resource changes that the proxy applies together.
 #[derive(Default, Debug)]
 pub struct Update {
     /// New and changed resources.

@@ -23,9 +23,9 @@ plans! {
 
     /// A set of destination ports.
     pub enum Ports {
-        /// These ports.
+        /// Only the listed ports.
         Only(Vec<u16>),
-        /// All other ports.
+        /// All ports except those listed.
         Except(Vec<u16>),
     }
 
@@ -57,7 +57,7 @@ sparse_plans! {
         pub name: Str,
         /// The bind address.
         pub address: Address,
-        /// `None` for mesh and terminating gateways.
+        /// The traffic direction; `None` for mesh and terminating gateways.
         pub direction: Option<Direction>,
         /// Whether connections are redirected here and matched by their original destination.
         pub original_destination: bool,
@@ -101,7 +101,7 @@ sparse_plans! {
     pub struct Chain {
         /// The conditions that select this chain.
         pub matches: ChainMatch,
-        /// `None` for plaintext, or TLS that is passed through.
+        /// The TLS termination settings; `None` for plaintext or TLS passthrough.
         pub tls: Option<Box<ServerTls>>,
         /// Connection-level access rules. When they change, established connections that are now denied are closed.
         pub access: Option<Box<Guard>>,
@@ -115,9 +115,9 @@ sparse_plans! {
     pub struct ChainMatch {
         /// The destination port.
         pub port: Option<u16>,
-        /// The destination address is one of these.
+        /// The destination addresses to match.
         pub addresses: Vec<IpAddr>,
-        /// The SNI is one of these, ignoring case. `*.example` matches any name below `example`.
+        /// The SNI names to match, ignoring case. `*.example` matches any subdomain of `example`.
         pub server_names: Vec<Str>,
         /// The connection starts with a TLS `ClientHello`.
         pub tls: bool,
@@ -127,7 +127,7 @@ sparse_plans! {
         pub loopback_or: Vec<IpAddr>,
     }
 
-    /// Forwards the bytes of a connection.
+    /// The settings of a filter chain that proxies raw TCP.
     pub struct Tcp {
         /// The metric name prefix.
         pub stat_prefix: Str,

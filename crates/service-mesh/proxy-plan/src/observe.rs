@@ -38,7 +38,7 @@ plans! {
     pub enum LogFormat {
         /// A format string that ends with a line break.
         Text(Str),
-        /// A JSON object, as text, whose strings are format strings.
+        /// A JSON object template, as text. Each of its string values is expanded as a format string.
         Json(Str),
     }
 

@@ -29,7 +29,7 @@ impl<const SEARCH: bool> Pattern<SEARCH> {
         self.compiled.get_or_init(compile).as_ref()
     }
 
-    /// An invalid expression matches nothing.
+    /// Whether `text` matches. An invalid regular expression matches nothing.
     pub fn is_match(&self, text: &str) -> bool {
         self.regex().is_some_and(|regex| regex.is_match(text))
     }

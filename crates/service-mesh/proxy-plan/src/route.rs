@@ -52,9 +52,9 @@ plans! {
 
     /// A path rewrite.
     pub enum PathRewrite {
-        /// Replaces the part that the route matched.
+        /// Replaces the path prefix that the route matched.
         Prefix(Str),
-        /// Replaces each match, and keeps the query.
+        /// Replaces each match of the regular expression in the path. The query is preserved.
         Regex(Pattern<true>, Str),
     }
 
@@ -84,13 +84,13 @@ plans! {
 
     /// The request attribute to hash for load balancing.
     pub enum HashKey {
-        /// The client's address.
+        /// Hashes the client's IP address.
         SourceIp,
-        /// A header.
+        /// Hashes the named header.
         Header(Str),
-        /// A query parameter.
+        /// Hashes the named query parameter.
         Query(Str),
-        /// A cookie.
+        /// Hashes a cookie.
         Cookie {
             /// The cookie name.
             name: Str,
@@ -101,7 +101,7 @@ plans! {
         },
     }
 
-    /// One input of a hash balancer.
+    /// A request attribute that is hashed for consistent-hash load balancing.
     pub struct HashPolicy {
         /// The attribute to hash.
         pub key: HashKey,
@@ -133,7 +133,7 @@ sparse_plans! {
         pub name: Str,
         /// The virtual hosts, matched against the authority in this order: exact name, longest `*suffix`, longest `prefix*`, `*`.
         pub hosts: Vec<VirtualHost>,
-        /// The authority is matched without its port.
+        /// Whether to ignore the authority's port when selecting a virtual host.
         pub ignore_port: bool,
         /// The access rules of an API gateway's listener.
         pub access: Option<Box<Access>>,
@@ -159,7 +159,7 @@ sparse_plans! {
         pub callee_faults: Vec<Fault>,
     }
 
-    /// One route.
+    /// An HTTP route: the requests that it matches and the action to take.
     pub struct Route {
         /// The match conditions.
         pub matches: RouteMatch,
@@ -181,13 +181,13 @@ sparse_plans! {
 
     /// Conditions on a request, all of which must hold.
     pub struct RouteMatch {
-        /// The path.
+        /// The condition on the request path.
         pub path: PathMatch,
         /// Whether prefix and exact path matches ignore ASCII case.
         pub ignore_case: bool,
-        /// Headers, including `:method`, `:authority` and `:path`.
+        /// Conditions on headers, including `:method`, `:authority` and `:path`.
         pub headers: Vec<NamedMatch>,
-        /// Query parameters, by their first value.
+        /// Conditions on query parameters. Only the first value of each parameter is compared.
         pub query: Vec<NamedMatch>,
     }
 
@@ -201,7 +201,7 @@ sparse_plans! {
         pub invert: bool,
     }
 
-    /// Header changes in both directions.
+    /// Header modifications for a request and its response.
     #[allow(missing_docs, reason = "self-explanatory")]
     pub struct Headers {
         pub request: HeaderChanges,
@@ -233,19 +233,19 @@ sparse_plans! {
         pub timeout: Option<Duration>,
         /// The maximum time without progress in either direction. Zero disables it.
         pub idle_timeout: Option<Duration>,
-        /// `None` never retries.
+        /// The retry policy; `None` disables retries.
         pub retry: Option<Box<Retry>>,
         /// The path rewrite.
         pub path: Option<Box<PathRewrite>>,
-        /// Replaces the authority.
+        /// The value to which the request's `Host` is rewritten.
         pub host: Option<Str>,
         /// Whether the authority is replaced by the upstream's host name, if it has one.
         pub auto_host: Option<bool>,
         /// Mirror clusters, each with the share of requests to copy.
         pub mirrors: Vec<(Str, Ppm)>,
-        /// The inputs of a hash balancer.
+        /// The request attributes to hash for consistent-hash load balancing.
         pub hash: Vec<HashPolicy>,
-        /// A missing cluster is answered with 500 instead of 503.
+        /// Whether to respond with 500 instead of 503 when the route's cluster does not exist.
         pub missing_cluster_is_500: bool,
     }
 
@@ -285,11 +285,11 @@ sparse_plans! {
         pub max: Option<Duration>,
     }
 
-    /// A redirect. It takes its unset parts from the request.
+    /// An HTTP redirect. URL components that are not set here are copied from the request.
     pub struct Redirect {
         /// 301, 302, 303, 307 or 308.
         pub status: u16,
-        /// The scheme becomes `https`.
+        /// Whether to redirect to the `https` scheme.
         pub https: bool,
         /// Replaces the scheme.
         pub scheme: Option<Str>,
@@ -301,7 +301,7 @@ sparse_plans! {
         pub path: Option<Str>,
         /// Replaces the part of the path that the route matched.
         pub prefix: Option<Str>,
-        /// The request's query is dropped.
+        /// Whether to drop the request's query from the redirect URL.
         pub strip_query: bool,
     }
 
@@ -313,7 +313,7 @@ sparse_plans! {
         pub abort: Option<(Status, Ppm)>,
     }
 
-    /// A CORS policy. The lists are header values, and empty if unset.
+    /// A CORS policy. Lists are stored as ready-made header values, which are empty if unset.
     #[allow(missing_docs, reason = "the `Access-Control-*` headers")]
     pub struct Cors {
         /// The allowed origins. A matcher that accepts the string `*` allows every origin.

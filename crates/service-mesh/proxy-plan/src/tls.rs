@@ -8,9 +8,9 @@ use types::Str;
 /// Where a key, a certificate or a key set is read from.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Source {
-    /// The text itself.
+    /// The content, given inline.
     Inline(Str),
-    /// The text in base64.
+    /// The content, given inline in base64.
     Base64(Str),
     /// A file on the proxy's host.
     File(Str),
@@ -117,13 +117,13 @@ plans! {
     pub struct ClientTls {
         /// The TLS versions and cipher suites; `None` for the proxy's defaults.
         pub params: Option<TlsParams>,
-        /// The protocols to offer.
+        /// The ALPN protocols to offer.
         pub alpn: Vec<Str>,
         /// The SNI to send; empty for none.
         pub sni: Str,
         /// The client certificate.
         pub certificate: Option<Certificate>,
-        /// The servers that are accepted.
+        /// Which server certificates are accepted.
         pub trust: Trust,
     }
 }
@@ -143,11 +143,11 @@ sparse_plans! {
     pub struct ServerTls {
         /// The permitted TLS versions and cipher suites.
         pub params: TlsParams,
-        /// The protocols to offer, best first.
+        /// The ALPN protocols to offer, in order of preference.
         pub alpn: Vec<Str>,
         /// The server certificates, selected by SNI. The first is the default.
         pub certificates: Vec<Certificate>,
-        /// The clients that are accepted.
+        /// How clients are authenticated.
         pub clients: ClientAuth,
     }
 }

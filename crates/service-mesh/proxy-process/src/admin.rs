@@ -49,7 +49,7 @@ pub enum Phase {
     Draining,
 }
 
-/// Pages that a command adds to the admin API, or replaces.
+/// Lets a command add endpoints to the proxy's admin API, or override existing ones.
 pub trait AdminPages: Send + Sync + 'static {
     /// Serves `path`, or returns `None` to fall back to the standard admin API.
     fn get(&self, path: &str, proxy: &Proxy, phase: Phase) -> Option<Response<String>>;
@@ -88,12 +88,12 @@ impl Admin {
         }
     }
 
-    /// Waits until the accepted requests are answered.
+    /// Waits until all accepted admin requests have been answered.
     pub(crate) async fn idle(&self) {
         let _all = self.slots.acquire_many(CONNECTIONS_MAX as u32).await;
     }
 
-    /// Envoy's name for the phase.
+    /// The process's lifecycle phase, as Envoy's admin API names it.
     fn state(&self) -> &'static str {
         match self.phase() {
             Phase::Initializing => "INITIALIZING",

@@ -1,4 +1,4 @@
-//! Envoy's command line. Pure.
+//! Parses Envoy's command-line options. Does no I/O.
 
 use crate::Options;
 use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
@@ -10,7 +10,7 @@ use thiserror::Error;
 pub struct Arguments {
     /// The path of the bootstrap file.
     pub config_path: Option<String>,
-    /// Only check the bootstrap.
+    /// Whether to validate the bootstrap file and exit.
     pub validate: bool,
     level: Option<Level>,
     json: bool,

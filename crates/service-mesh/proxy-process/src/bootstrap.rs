@@ -17,7 +17,7 @@ pub struct Bootstrap {
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) tags: Tags,
     pub(crate) resources: Vec<Resource>,
-    /// The parts that only Envoy supports.
+    /// The bootstrap settings that are ignored because only Envoy supports them.
     pub(crate) ignored: Vec<String>,
 }
 
@@ -26,10 +26,10 @@ pub struct Bootstrap {
 pub struct XdsSource {
     /// The proxy's service ID.
     pub id: String,
-    /// The strings of the node's metadata.
+    /// The string-valued fields of the xDS node's metadata.
     pub metadata: BTreeMap<String, String>,
     pub(crate) address: Address,
-    /// `None` for plaintext.
+    /// The CA certificates for verifying the xDS server; `None` for plaintext.
     pub(crate) ca_pem: Option<String>,
     pub(crate) token: SecretToken,
 }
@@ -37,7 +37,7 @@ pub struct XdsSource {
 /// The labels of all metrics.
 #[derive(Clone, Default, Debug)]
 pub struct Tags {
-    /// Values by Envoy's tag name.
+    /// Fixed label values, by Envoy stats tag name.
     pub fixed: BTreeMap<String, String>,
     /// Whether clusters also get the deprecated labels, such as `consul_service`.
     pub deprecated: bool,
@@ -52,7 +52,7 @@ pub enum BootstrapError {
     /// A necessary part is missing or invalid.
     #[error("it has no valid {0}")]
     Missing(&'static str),
-    /// A part that restricts access is unsupported.
+    /// The bootstrap has a setting that restricts access, but the built-in proxy does not support it.
     #[error("{0} needs Envoy")]
     Unsupported(String),
     /// A referenced file cannot be read.
@@ -110,7 +110,7 @@ fn xds(document: &Json) -> Result<XdsSource, BootstrapError> {
     })
 }
 
-/// A static resource, or null.
+/// Finds a resource by `kind` and `name` in the bootstrap's `static_resources`; null if it is absent.
 fn named<'a>(document: &'a Json, kind: &str, name: &str) -> &'a Json {
     let all = list(at(document, "static_resources"), kind);
     all.iter().find(|resource| text(resource, "name") == name).unwrap_or(&Json::Null)

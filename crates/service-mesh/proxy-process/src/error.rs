@@ -26,13 +26,13 @@ pub enum RunError {
     /// Registering the proxy failed.
     #[error("Error registering the proxy: {0}")]
     Register(ClientError),
-    /// The agent refused the first request for plans.
+    /// The agent rejected the proxy's initial configuration request.
     #[error(transparent)]
     Refused(ClientError),
-    /// A listener of the first plans cannot be bound.
+    /// A listener in the initial configuration cannot be bound.
     #[error("{0}")]
     Listen(String),
-    /// The first plans have no listener, for these reasons.
+    /// The initial configuration has no listener, for the given reasons.
     #[error("There is nothing to do for this proxy. {0}")]
     NothingToDo(String),
     /// No source of plans is configured.

@@ -33,12 +33,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed handover.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The host's network, with the inherited and reserved sockets that no listener has taken yet.
+/// The host's network, plus sockets inherited in a hot restart or bound in advance that no listener has claimed yet.
 #[derive(Default)]
 pub(crate) struct Inherited(Mutex<Vec<(SockAddr, Socket)>>);
 
 impl Inherited {
-    /// Binds an address for a later listener, unless the predecessor has passed its socket.
+    /// Binds `address` ahead of its listener, unless a socket for it was inherited from the previous process.
     pub(crate) fn reserve(&self, address: SocketAddr) -> io::Result<()> {
         let mut sockets = self.0.lock();
         if !sockets.iter().any(|(own, _)| *own == address.into()) {
@@ -78,7 +78,7 @@ pub(crate) struct HotRestart {
 }
 
 impl HotRestart {
-    /// Takes the sockets of the process that listens at `path`, if there is one.
+    /// Begins a hot restart: receives the listening sockets of the process at the Unix socket `path`, if there is one.
     pub(crate) async fn start(path: &Path, name: String, inherited: &Inherited) -> io::Result<Self> {
         platform::Feature::HotRestart.require()?;
         let mut predecessor = match UnixStream::connect(path).await {
@@ -99,12 +99,12 @@ impl HotRestart {
         Ok(Self { name, listener, predecessor: Some(predecessor), successor: None })
     }
 
-    /// Whether another process has the listeners too.
+    /// Whether the listening sockets are shared with another process in a hot restart.
     pub(crate) fn is_shared(&self) -> bool {
         self.predecessor.is_some() || self.successor.is_some()
     }
 
-    /// Tells the predecessor to drain once `ready` resolves. Returns earlier if the predecessor exits.
+    /// Tells the process being replaced to drain once `ready` resolves. Returns early if that process exits.
     pub(crate) async fn take_over(&mut self, ready: impl Future<Output = ()>) {
         let Some(predecessor) = &mut self.predecessor else { return };
         tokio::select! {
@@ -117,7 +117,7 @@ impl HotRestart {
         self.predecessor = None;
     }
 
-    /// Offers the sockets to one process at a time, and returns when one has taken over.
+    /// Offers the listening sockets to new processes, one at a time, and returns once a hot restart has succeeded.
     pub(crate) async fn replaced(&mut self, sockets: impl Fn() -> io::Result<Vec<Socket>>) {
         while let Err(error) = self.hand_over(&sockets).await {
             self.successor = None;

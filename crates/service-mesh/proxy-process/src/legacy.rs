@@ -13,14 +13,14 @@ use std::collections::BTreeSet;
 
 const LOCAL_ROOTS: &str = "roots";
 
-/// The plans, and what was left out of them.
+/// The resources converted from Envoy's format, and messages about what could not be converted.
 #[derive(Default)]
 pub(crate) struct Converted {
     pub(crate) resources: Vec<Resource>,
     pub(crate) problems: BTreeSet<String>,
 }
 
-/// Reads resources by kind and name.
+/// Converts a response of Envoy resources, keyed by kind and name, into the built-in proxy's format.
 pub(crate) fn convert(response: &Json) -> Converted {
     let mut out = Converted::default();
     let all = |kind: &str| response[kind].as_object().into_iter().flatten();

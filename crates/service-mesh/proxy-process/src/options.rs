@@ -12,7 +12,7 @@ pub type Environment = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// The settings of one proxy process.
 pub struct Options {
-    /// The preferred source of plans.
+    /// The xDS server, which is preferred over the HTTP API as the source of configuration.
     pub xds: Option<XdsSource>,
     /// The fallback source, used if `xds` is unset, unreachable at startup, or served by an older agent.
     pub http: Option<HttpSource>,
@@ -51,7 +51,7 @@ pub struct Options {
 pub struct AdminAddress {
     /// The address.
     pub address: SocketAddr,
-    /// If false, a port that is in use is only a warning.
+    /// Whether startup fails if the admin port is in use. If false, that only logs a warning.
     pub required: bool,
 }
 
@@ -68,7 +68,7 @@ pub enum Startup {
 pub struct HttpSource {
     /// The address, TLS settings and token.
     pub settings: api_client::Settings,
-    /// The proxy whose plans are requested.
+    /// The proxy whose configuration is requested.
     pub identity: ProxyIdentity,
     /// A service definition that is registered while the proxy runs.
     pub registration: Option<Json>,

@@ -1,4 +1,4 @@
-//! Applies the responses of a source to the proxy, and keeps their status for the admin API.
+//! Applies configuration updates from the agent to the proxy, and tracks their status for the admin API.
 
 use crate::{
     RunError, Startup,
@@ -15,7 +15,7 @@ use std::{
 
 const PROBLEMS_MAX: usize = 20;
 
-/// The proxy and its plans.
+/// The running proxy and the status of its configuration.
 pub struct Plans {
     pub(crate) proxy: Proxy,
     pub(crate) startup: Startup,
@@ -29,12 +29,12 @@ pub struct Plans {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) store: Store,
-    /// What the agent left out of the plans, and why.
+    /// The agent's messages about what it omitted from the proxy's configuration, and why.
     pub(crate) refused: BTreeSet<String>,
     pub(crate) connected: bool,
-    /// Rejected listeners and routes, and failed binds.
+    /// The number of rejected listeners and route tables, plus failed binds.
     pub(crate) listeners_rejected: u64,
-    /// Other rejected plans.
+    /// The number of rejected resources other than listeners and route tables.
     pub(crate) clusters_rejected: u64,
     /// Whether the initial plans have been applied.
     pub(crate) started: bool,
@@ -62,7 +62,7 @@ impl Plans {
         self.state.lock()
     }
 
-    /// Stores the agent's reports, and logs the new ones.
+    /// Stores the agent's messages about omitted configuration, and logs those not seen before.
     pub(crate) fn report(&self, refused: BTreeSet<String>) {
         let mut state = self.state();
         for problem in refused.difference(&state.refused) {
@@ -153,7 +153,7 @@ impl Plans {
         self.state().store.listeners().filter(|name| !bound.contains(*name)).map(Str::from).collect()
     }
 
-    /// The plans that are not in effect, by key, with the reason.
+    /// The key of each resource that is not in effect, with the reason.
     pub(crate) fn problems(&self) -> Vec<(String, String)> {
         let unbound = self.unbound().into_iter();
         let unbound = unbound.map(|name| (format!("listener/{name}"), "cannot bind its address".to_owned()));

@@ -51,7 +51,7 @@ impl Threads {
     }
 }
 
-/// A proxy with its admin API and signals, whatever the source of its plans.
+/// A running proxy with its admin API and signal handlers, independent of where its configuration comes from.
 pub struct Process {
     signals: Signals,
     sockets: Sockets,
@@ -60,7 +60,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts the proxy with this service ID, without the agent's plans.
+    /// Starts the proxy with the service ID `id`. It has no configuration from the agent yet.
     ///
     /// # Errors
     /// The admin address or the hot restart socket is unusable.
@@ -189,7 +189,7 @@ impl Sockets {
         admin::serve(&self.admin_listeners, &self.admin, &self.tasks).await;
     }
 
-    /// Takes over from a predecessor, and then serves the admin API until a successor takes over.
+    /// Completes any hot restart from an older process, then serves the admin API until a newer process takes over.
     async fn hold(&mut self) {
         let Some(restart) = &mut self.restart else { return self.serve_admin().await };
         let plans = &self.admin.plans;
@@ -223,14 +223,14 @@ async fn drain(admin: &Admin, sockets: Option<Sockets>, keeps_idle_connections: 
         proxy.idle().await;
     };
     if let Some(mut sockets) = sockets {
-        // A process that starts during the drain gets the sockets that are still open.
+        // Keep offering a hot restart while draining, so that a new process inherits the sockets that are still open.
         tokio::select! {
             () = proxy.finish(), if !keeps_idle_connections => return,
             () = wait_for_all(), if keeps_idle_connections => return,
             () = sockets.hold() => {}
         }
     }
-    // The ports stay open in the other process, so even idle connections get the whole drain time.
+    // In a hot restart the other process keeps the ports open, so even idle connections can be given the whole drain time.
     wait_for_all().await;
     admin.idle().await;
 }

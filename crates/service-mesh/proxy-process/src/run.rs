@@ -1,4 +1,4 @@
-//! Runs a proxy on the plans of its agent.
+//! Runs the built-in proxy with configuration fetched from its agent.
 
 use crate::{
     HttpSource, Options, Process, RunError, Threads,

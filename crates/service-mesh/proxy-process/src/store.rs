@@ -3,10 +3,10 @@
 use proxy_plan::{Resource, Str, Update};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The longest reason for a rejection, in characters.
+/// The maximum length, in characters, of the message that says why a resource was rejected.
 const REASON_MAX: usize = 300;
 
-/// A plan as it was received.
+/// A resource as received from the agent, before decoding.
 #[derive(Clone, Copy)]
 pub(crate) struct Encoded<'a> {
     pub(crate) key: &'a str,
@@ -26,7 +26,7 @@ pub(crate) struct Rejected {
     pub(crate) reason: String,
 }
 
-/// The effect of one response.
+/// The result of decoding one response from the agent: the update to apply, and the keys of rejected resources.
 #[derive(Default)]
 pub(crate) struct Change {
     pub(crate) update: Update,

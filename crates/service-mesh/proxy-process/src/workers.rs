@@ -13,12 +13,12 @@ pub(crate) struct Workers {
     pub(crate) handle: Handle,
     /// The multi-threaded runtime, if there are several workers.
     pool: Option<Runtime>,
-    /// A single worker runs until this is dropped.
+    /// Stops the worker thread when dropped. Set only if there is a single worker.
     _stop: Option<oneshot::Sender<()>>,
 }
 
 impl Workers {
-    /// A single worker gets the current-thread scheduler, which needs less synchronization.
+    /// Starts `count` worker threads. A single worker uses tokio's current-thread scheduler, which needs less synchronization.
     pub(crate) fn start(count: NonZeroUsize) -> io::Result<Self> {
         if count.get() > 1 {
             let pool = Builder::new_multi_thread()

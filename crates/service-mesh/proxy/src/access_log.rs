@@ -21,7 +21,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 pub(crate) struct AccessLogs {
     buffers: Mutex<HashMap<LogSink, String>>,
     filled: Notify,
-    /// The sinks whose last write failed. Its lock keeps the batches in order.
+    /// The log sinks whose last write failed. The mutex also serializes flushes, so that batches are written in order.
     failing: tokio::sync::Mutex<HashSet<LogSink>>,
 }
 

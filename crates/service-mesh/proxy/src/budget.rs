@@ -35,7 +35,7 @@ impl Budget {
         self.used.load(Acquire)
     }
 
-    /// Waits until nothing is reserved.
+    /// Waits until all reservations against this budget have been released.
     pub(crate) async fn unused(&self) {
         loop {
             let notified = self.unused.notified();

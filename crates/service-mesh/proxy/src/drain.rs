@@ -5,11 +5,11 @@ use proxy_plan::{Direction, Listener};
 /// The kind of client that a listener serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
-    /// The callers of a sidecar's service.
+    /// A sidecar's listener for inbound calls to its service.
     Inbound,
-    /// A sidecar's own application.
+    /// A sidecar's listener for its own application's calls to upstreams.
     Upstream,
-    /// The clients of a gateway, probes and scrapers.
+    /// A gateway's listener, or a listener for probes or metrics scrapers.
     Other,
 }
 
@@ -23,7 +23,7 @@ impl Role {
     }
 }
 
-/// A selection of listeners.
+/// Which listeners a drain applies to.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Listeners {
     /// All listeners.

@@ -25,7 +25,7 @@ pub(crate) struct KeySource {
 }
 
 impl KeySource {
-    /// `None` if the keys cannot be read, or have expired.
+    /// The provider's current key set; `None` if it cannot be read or has expired.
     pub(crate) fn get(&self, shared: &Shared) -> Option<Arc<KeySet>> {
         let Keys::Local(source) = &self.plan else {
             let (keys, expiry) = self.remote.borrow().clone()?;
@@ -42,13 +42,13 @@ impl KeySource {
         matches!(self.plan, Keys::Remote(_)) && self.remote.borrow().is_none()
     }
 
-    /// Waits for the end of the first fetch.
+    /// Waits until the first fetch from the JWKS server has succeeded or failed.
     pub(crate) async fn fetched(&self) {
         let _ = self.remote.subscribe().wait_for(Option::is_some).await;
     }
 }
 
-/// Lets chains share key sets, also across updates.
+/// A registry through which filter chains share JWT key sets, including across configuration updates.
 #[derive(Default)]
 pub(crate) struct KeyRegistry {
     known: Vec<Weak<KeySource>>,

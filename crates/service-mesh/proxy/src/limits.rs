@@ -38,14 +38,14 @@ impl Default for Limits {
 #[derive(Default)]
 pub(crate) struct Sources(Mutex<HashMap<IpAddr, usize>>);
 
-/// Counts a connection for its source until it is dropped.
+/// A guard that counts a connection against its source IP's limit until dropped.
 pub(crate) struct SourcePermit {
     sources: Arc<Sources>,
     ip: IpAddr,
 }
 
 impl Sources {
-    /// `None` if `ip` has `max` connections already.
+    /// Admits a connection from `ip`; `None` if that address already has `max` connections.
     pub(crate) fn enter(self: &Arc<Self>, ip: IpAddr, max: usize) -> Option<SourcePermit> {
         let mut counts = self.0.lock();
         let count = counts.get(&ip).map_or(1, |count| count + 1);

@@ -38,7 +38,7 @@ struct Open {
     stop: Shutdown,
     /// Weak references, because the accept tasks own the sockets.
     sockets: Vec<Weak<Bound>>,
-    /// For each socket, resolves when it is closed.
+    /// One receiver per listening socket, which resolves when that socket has closed.
     closed: Vec<oneshot::Receiver<()>>,
 }
 

@@ -37,13 +37,13 @@ pub trait Network: Send + Sync + 'static {
         )
     }
 
-    /// Takes the non-blocking socket on which a predecessor listens at `address`.
+    /// Takes the non-blocking listening socket for `address` that was inherited in a hot restart, if there is one.
     fn inherit(&self, _address: &SockAddr) -> Option<Socket> {
         None
     }
 }
 
-/// The network of the process.
+/// The `Network` implementation that uses the host's own sockets and resolver.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct HostNetwork;
 

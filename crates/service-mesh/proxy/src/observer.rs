@@ -1,4 +1,4 @@
-//! Events of TCP connections, for a process that has metrics of its own besides Envoy's.
+//! Hooks for TCP connection events, for a process that exports its own metrics besides the Envoy-compatible ones.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -7,7 +7,7 @@ use std::{
 
 /// Receives connection events. Methods run on worker threads and must not block.
 pub trait Observer: Send + Sync + 'static {
-    /// A connection is closed without being forwarded.
+    /// Called when a connection is closed without being forwarded.
     fn refused(&self, why: Refusal);
     /// Reports the duration of an upstream connection attempt, or `None` if it failed.
     fn dialed(&self, duration: Option<Duration>);

@@ -30,7 +30,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy without plans. It must be called within a runtime.
+    /// Starts a proxy with an empty configuration. Must be called within a tokio runtime.
     pub fn new(context: Context) -> Self {
         let proxy =
             Self { shared: Arc::new(Shared::new(context)), sockets: Arc::default(), keys: Arc::default() };
@@ -163,7 +163,7 @@ impl Proxy {
         self.idle().await;
     }
 
-    /// Duplicates of the listening sockets, for the [`Network`](crate::Network) of a successor.
+    /// Duplicates the listening sockets, to pass to the new process's [`Network`](crate::Network) in a hot restart.
     ///
     /// # Errors
     /// The process has no descriptors left.

@@ -149,7 +149,7 @@ pub(crate) struct Endpoint<S> {
     /// Without TLS: the bytes that the socket has not accepted yet.
     unsent: io::Cursor<Vec<u8>>,
     has_written: bool,
-    /// Records that may still be sent. At the limit of a TLS 1.2 key, rustls would send `close_notify` and discard further writes.
+    /// How many more TLS records may be sent. At a TLS 1.2 key's limit, rustls would send `close_notify` and discard further writes.
     records_left: u64,
 }
 
@@ -197,7 +197,7 @@ impl<S: Io> Endpoint<S> {
                 },
             );
         };
-        // Data or a close_notify may have arrived with the handshake.
+        // Read the socket only if rustls needs input: data or a `close_notify` may already have arrived with the handshake.
         let read = match tls.wants_read().then(|| poll_read(&mut self.socket, cx, received)) {
             None => Ok(0),
             Some(Poll::Ready(Ok(0))) if !self.needs_close_notify => {
@@ -265,7 +265,7 @@ impl<S: Io> Endpoint<S> {
         Ok(())
     }
 
-    /// Writes the queue and frees it.
+    /// Writes the queued output to the socket, then frees its buffer.
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut socket = Writer { socket: &mut self.socket, cx };
         loop {

@@ -18,14 +18,14 @@ pub(crate) struct Shared {
     /// The drains started so far. Receivers are also notified when listeners or routes change.
     pub(crate) changes: watch::Sender<Vec<Drain>>,
     pub(crate) common: Arc<Common>,
-    /// Counts the connections of clients other than the application.
+    /// The connection budget for all clients other than the sidecar's own application.
     pub(crate) public_connections: Arc<Budget>,
     /// Counts the application's connections. Replaced at shutdown, to distinguish existing connections from later ones.
     pub(crate) application_connections: ArcSwap<Budget>,
     sources: Arc<Sources>,
 }
 
-/// Counts a downstream connection until it is dropped.
+/// A guard that counts a downstream connection against the connection limits until dropped.
 pub(crate) struct Permit {
     _budgets: [Reserved; 2],
     _source: Option<SourcePermit>,
@@ -43,7 +43,7 @@ impl Shared {
         }
     }
 
-    /// Counts a new connection, unless there are too many.
+    /// Admits a new downstream connection, unless a connection limit has been reached.
     pub(crate) fn admit(&self, role: Role, client: Option<SocketAddr>) -> Result<Permit, Refusal> {
         let by_role = match role {
             Role::Upstream => self.application_connections.load().take(1),

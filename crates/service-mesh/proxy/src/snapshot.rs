@@ -105,7 +105,7 @@ impl Listener {
         }
     }
 
-    /// Logs why a connection was refused before it had a handler.
+    /// Logs, with throttling, why a connection was refused before it reached a TCP or HTTP handler.
     pub(crate) fn log_refusal(&self, now: Duration, client: Option<SocketAddr>, why: &dyn Display) {
         let client = client.map(tracing::field::display);
         if self.refusals.admits(now) {

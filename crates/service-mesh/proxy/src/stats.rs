@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-/// The upper bounds of a histogram's buckets. They are Envoy's, because queries sum the buckets of both proxies.
+/// The histogram bucket bounds. They match Envoy's, so that metrics queries can aggregate Envoy and built-in proxies.
 pub const BUCKETS_MS: [f64; 19] =
     [0.5, 1., 5., 10., 25., 50., 100., 250., 500., 1e3, 2.5e3, 5e3, 1e4, 3e4, 6e4, 3e5, 6e5, 1.8e6, 3.6e6];
 
@@ -20,13 +20,13 @@ pub const BUCKETS_MS: [f64; 19] =
 pub enum Scope<'a> {
     /// A cluster, by name.
     Cluster(&'a str),
-    /// The HTTP chains with this prefix.
+    /// The HTTP filter chains with this stat prefix.
     Http(&'a str),
-    /// The TCP chains with this prefix.
+    /// The TCP filter chains with this stat prefix.
     Tcp(&'a str),
     /// A listener.
     Listener(&'a Address),
-    /// The proxy.
+    /// The proxy as a whole.
     Global,
 }
 
@@ -41,12 +41,12 @@ pub enum Value<'a> {
     Histogram {
         /// Non-cumulative counts for each of [`BUCKETS_MS`], followed by the overflow bucket.
         counts: &'a [u64],
-        /// The sum of all times.
+        /// The sum of the histogram's samples, in milliseconds.
         sum_ms: f64,
     },
 }
 
-/// Receives metrics.
+/// A callback that receives each metric's scope, name and value.
 pub type Visitor<'a> = dyn FnMut(Scope<'_>, &str, Value<'_>) + 'a;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! One type for all connections, so that the HTTP libraries are compiled once.
+//! A single stream type for all kinds of connection, so that the generic HTTP libraries are monomorphized only once.
 
 use crate::{relay::Endpoint, upstream::Slot};
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -47,7 +47,7 @@ pub(crate) struct Socket {
     pub(crate) unread: Bytes,
     /// Whether the last read filled a small buffer, so more data is likely available.
     has_more: bool,
-    /// Set on an upstream connection.
+    /// For an upstream connection, the guard that counts it as open for its cluster and endpoint.
     pub(crate) slot: Option<Slot>,
     /// Whether to accept EOF without `close_notify`, which many TLS peers outside the mesh omit.
     pub(crate) may_omit_close_notify: bool,
@@ -114,7 +114,7 @@ fn drain_unread(unread: &mut Bytes, buffer: &mut ReadBuf<'_>) {
     buffer.put_slice(&unread[..n]);
     unread.advance(n);
     if unread.is_empty() {
-        // Frees the allocation.
+        // Replace the exhausted buffer, which would otherwise keep its allocation alive.
         *unread = Bytes::new();
     }
 }
@@ -159,7 +159,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // `send` is cheaper than `writev`.
+        // For a single buffer, `send` is cheaper than `writev`.
         if let [one] = data {
             return self.poll_write(cx, one);
         }

@@ -208,7 +208,7 @@ async fn connect(
     }
 }
 
-/// Resolves when a change of plans makes `is_allowed` false.
+/// Resolves when a configuration update makes `is_allowed` return false.
 pub(crate) async fn denied(changes: &mut watch::Receiver<Vec<Drain>>, is_allowed: impl Fn() -> bool) {
     while changes.changed().await.is_ok() {
         if !is_allowed() {
@@ -266,7 +266,7 @@ pub(crate) async fn forward(
     Ok(end)
 }
 
-/// Passes on the plaintext that was read ahead.
+/// Writes to `to` the plaintext that is already buffered in `from`.
 async fn pass_unread(from: &mut Stream, to: &mut Stream, count: &Count<'_>) -> io::Result<()> {
     let mut unread = std::mem::take(&mut from.unread).to_vec();
     if let Transport::Plain(socket) = &mut from.transport {

@@ -29,7 +29,7 @@ pub const CONNECT_TIMEOUT_NS: i64 = 5_000_000_000;
 /// The parameters for compiling a chain.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// The service.
+    /// The service whose discovery chain is compiled.
     pub service: &'a str,
     /// The caller's datacenter.
     pub datacenter: &'a str,
@@ -42,7 +42,7 @@ pub struct Request<'a> {
 /// A caller's overrides of the config entries. Empty fields have no effect.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Overrides {
-    /// Protocol.
+    /// The protocol to use instead of the service's own.
     pub protocol: Str,
     /// The connect timeout in nanoseconds; 0 for no override.
     pub connect_timeout_ns: i64,
@@ -50,7 +50,7 @@ pub struct Overrides {
     pub mesh_gateway: Str,
 }
 
-/// A compiled chain.
+/// A compiled discovery chain.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Chain {
     /// The service.
@@ -61,13 +61,13 @@ pub struct Chain {
     pub datacenter: Str,
     /// The customization hash of the overrides; empty if they changed nothing.
     pub customized: Str,
-    /// The service has no router or splitter, and no resolver with settings. It may still fail over to its partition's default sameness group.
+    /// Whether the service has no router, splitter or custom resolver. It may still fail over to the default sameness group.
     pub default: bool,
     /// The protocol of all services in the chain.
     pub protocol: Str,
     /// The metadata of the service's service-defaults entry.
     pub meta: Map,
-    /// Extensions of the proxies of the service.
+    /// The Envoy extensions configured for the service's proxies.
     pub extensions: Vec<EnvoyExtension>,
     /// Timeouts and retries of routes that set none.
     pub route_defaults: Option<RouteDefaults>,
@@ -141,7 +141,7 @@ pub struct Resolver {
 pub struct Target {
     /// The target's ID in the chain.
     pub id: Str,
-    /// Service.
+    /// The name of the target service.
     pub service: Str,
     /// The subset name; empty for all instances.
     pub subset: Str,
@@ -149,7 +149,7 @@ pub struct Target {
     pub tenancy: Tenancy,
     /// The datacenter; empty for a peer target.
     pub datacenter: Str,
-    /// Peer, `""` for none.
+    /// The peer that exports the target service; empty if it is not imported.
     pub peer: Str,
     /// The mesh gateway mode for calls from other datacenters.
     pub mesh_gateway: Str,

@@ -50,7 +50,7 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     if proxy.mode == "transparent" && !proxy.upstreams.iter().any(|u| u.destination_name == "*") {
         proxy.upstreams.push(wildcard_upstream(view.tenancy()));
     }
-    // In reverse, so that the first override of an upstream wins.
+    // Collect in reverse, so that the first of several overrides for the same upstream wins.
     let overrides = own.iter().flat_map(|d| &d.upstream_config).flat_map(|c| &c.overrides).rev();
     let overrides: Overrides<'_> = overrides
         .map(|s| ((s.name.owner(view.tenancy()), s.name.to_ascii_lowercase(), s.peer.clone()), s))

@@ -12,14 +12,14 @@ fn plain(key: &str) -> impl Iterator<Item = u8> + '_ {
     key.bytes().filter(|b| *b != b'_').map(|b| b.to_ascii_lowercase())
 }
 
-/// Adds `more` to a map, replacing the same settings however their keys are spelled.
+/// Merges `more` into `base`, replacing existing settings even if their keys are spelled differently.
 pub fn overlay(base: &mut Map<String, Json>, more: Map<String, Json>) {
     let replaced: BTreeSet<Vec<u8>> = more.keys().map(|key| plain(key).collect()).collect();
     base.retain(|key, _| !replaced.contains(&plain(key).collect::<Vec<u8>>()));
     base.extend(more);
 }
 
-/// The only key of proxy-defaults that the state machine reads, and only in this spelling.
+/// The only key of the `proxy-defaults` `Config` that the Raft state machine reads. It recognizes no other spelling.
 pub(crate) const PROTOCOL: &str = "protocol";
 
 /// Copies the protocol in a proxy-defaults `Config` to the lowercase key. Returns `None` if nothing changes.
@@ -41,7 +41,7 @@ pub fn without_protocol_alias(config: &Opaque) -> Option<Opaque> {
 }
 
 impl Settings {
-    /// Reads a stored map.
+    /// Reads the settings from a stored opaque `Config` map.
     pub fn new(from: Option<&Opaque>) -> Self {
         Self::of(from.map(Opaque::to_json))
     }

@@ -26,7 +26,7 @@ pub fn is_http(protocol: &str) -> bool {
 pub trait Entries {
     /// Looks up an entry by tenancy, kind and case-insensitive name.
     fn entry(&self, owner: &Tenancy, kind: EntryKind, name: &str) -> Option<&ConfigEntry>;
-    /// The sameness group with `DefaultForFailover`. `partition` is the default namespace of its partition.
+    /// The partition's sameness group with `DefaultForFailover`. The partition is given as the tenancy of its default namespace.
     fn default_group(&self, partition: &Tenancy) -> Option<&ConfigEntry>;
 }
 
@@ -43,7 +43,7 @@ impl<T: AsRef<ConfigEntry>> Entries for Vec<T> {
     }
 }
 
-/// The entries of a namespace.
+/// A view of the config entries from one namespace.
 #[derive(Clone)]
 pub struct View<'a> {
     entries: &'a dyn Entries,

@@ -50,12 +50,12 @@ impl Subscriptions {
         }
     }
 
-    /// The subscription times of the missing inputs.
+    /// The start time of each watch that has not delivered a value yet.
     fn missing(&self) -> impl Iterator<Item = Instant> {
         self.0.values().filter_map(|(_, since)| *since)
     }
 
-    /// The next deadline for a missing input, if any.
+    /// The earliest future time at which the wait for a watch's first value times out, if any.
     fn awaited(&self) -> Option<Instant> {
         let now = Instant::now();
         self.missing().map(|since| since + INPUT_TIMEOUT).filter(|end| *end > now).min()
@@ -72,11 +72,11 @@ pub(crate) struct ProxySnapshot {
     /// The service that the proxy represents; `None` until the proxy is registered.
     pub(crate) service: Option<Str>,
     pub(crate) config_error: Option<String>,
-    /// `None` until the first complete configuration; nothing is sent before.
+    /// The proxy's xDS resources. `None`, so that nothing is sent, until the first complete configuration is built.
     pub(crate) resources: Option<Resources>,
-    /// When to stop waiting for missing inputs.
+    /// When to stop waiting for the watches that have not delivered a value yet.
     awaited: Option<Instant>,
-    /// The last update was incomplete, so `resources` may be out of date.
+    /// Whether the last rebuild was incomplete, so that `resources` may be out of date.
     pub(crate) is_stale: bool,
 }
 
@@ -205,7 +205,7 @@ impl ProxySnapshot {
         }
     }
 
-    /// Whether all inputs are settled and none of them has the proxy's registration.
+    /// Whether the proxy's registration was not found although no watch is still pending.
     pub(crate) fn lacks_registration(&self) -> bool {
         self.proxy.given.is_none() && self.service.is_none() && self.inputs.missing().next().is_none()
     }

@@ -21,12 +21,12 @@ use types::{RequestError, SecretToken, Str, Tenancy};
 /// How long a polling proxy's request waits for its first configuration.
 const FIRST_CONFIG_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Settings of the service.
+/// Settings of the xDS server.
 #[derive(Clone, Debug)]
 pub struct XdsConfig {
     /// Agent settings shared by all proxies.
     pub agent_context: AgentContext,
-    /// The agent's node, the default for proxies that name none.
+    /// The agent's node name, used for proxies that do not specify a node.
     pub node_name: Str,
     /// The default partition and namespace.
     pub tenancy: Tenancy,
@@ -116,7 +116,7 @@ impl Xds {
                 match timeout_at(end, snapshot.is_registered()).await {
                     Ok(Ok(false)) => return Err(ResourcesError::UnknownProxy(snapshot.proxy.id.clone())),
                     Ok(Err(error @ RequestError::PermissionDenied(_))) => return Err(error.into()),
-                    // The watch may still deliver the registration.
+                    // The proxy is registered, or the lookup failed. Keep waiting, as the watch may still deliver the registration.
                     Ok(Ok(true) | Err(_)) | Err(_) => {}
                 }
             }
@@ -163,7 +163,7 @@ impl Xds {
     }
 }
 
-/// Resources by type and name.
+/// Encodes Envoy's resources as JSON, by type and name.
 fn to_json(resources: &Resources) -> Value {
     let of_kind = |kind: Kind| -> Value {
         let all = resources.of_kind(kind).map(|(name, r)| (name.to_string(), r.to_json(kind)));
@@ -174,7 +174,7 @@ fn to_json(resources: &Resources) -> Value {
     Value::Object(out)
 }
 
-/// Plans by key, each with its version.
+/// Encodes the built-in proxy's resources as JSON, by key, each with its version.
 fn plans(resources: &Resources, format: u32) -> Value {
     let each = resources.plans().map(|(key, resource)| {
         let mut item = json!({ "version": resource.version });

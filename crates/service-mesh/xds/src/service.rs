@@ -24,7 +24,7 @@ use tonic::{
 };
 use types::SecretToken;
 
-/// The only method that is served.
+/// The gRPC path of incremental ADS, the only method that this service implements.
 const DELTA_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 
 /// The aggregated discovery service, for a [`grpc::Router`].

@@ -22,13 +22,13 @@ const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 struct Stream<'a> {
     shared: &'a Arc<Shared>,
     token: SecretToken,
-    /// `None` until the proxy has identified itself.
+    /// The proxy's current configuration; `None` until the proxy has identified itself.
     snapshot: Option<ProxySnapshot>,
     session: Protocol,
     status: Option<Entry>,
 }
 
-/// The state of a stream, by the kind of its proxy.
+/// The protocol state of an xDS stream, for either Envoy or the built-in proxy.
 enum Protocol {
     Envoy(Session),
     Plans(PlanSession),

@@ -49,7 +49,7 @@ const LINGER: Duration = Duration::from_secs(5);
 /// Maximum number of polls whose watches are kept for `LINGER`. Further polls' watches end immediately.
 const LINGERING_MAX: usize = 16_384;
 
-/// Includes the token because results are filtered by ACLs.
+/// The key of a shared watch. It includes the token because results are filtered by ACLs.
 type Key = (SecretToken, Arc<Input>);
 
 pub(crate) struct Subscriber {
@@ -80,9 +80,9 @@ pub(crate) struct WatchSet {
 struct Entry {
     input: Arc<Input>,
     answer: Mutex<Option<InputValue>>,
-    /// The token lacks permission to read the input.
+    /// Whether ACLs have denied the watch's token access to the watched data.
     denied: AtomicBool,
-    /// Why the last request for a leaf certificate failed, until one succeeds.
+    /// The error of the last leaf certificate request. Cleared when a request succeeds.
     leaf_error: Mutex<Option<Str>>,
     /// Proxies to wake when the value changes.
     waiting: Mutex<Vec<Weak<Subscriber>>>,
@@ -110,7 +110,7 @@ impl Drop for Entry {
     }
 }
 
-/// A subscription to a watch, which runs until the last subscription is dropped.
+/// A subscription to a shared watch. The watch runs until its last subscription is dropped.
 pub(crate) struct Subscription(Arc<Entry>);
 
 impl Subscription {
@@ -199,7 +199,7 @@ impl WatchSet {
         }
     }
 
-    /// The pacing of a query, with its own retry jitter.
+    /// Creates the poller that paces one watch's queries, with a fresh seed for its retry jitter.
     fn poller(&self) -> Poller {
         let mut seed = self.seed.lock();
         *seed = seed.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
@@ -311,7 +311,7 @@ impl Watch {
         let (mut index, mut is_failing) = (0, false);
         let mut backoff = Backoff::new(PACE.pause, PACE.pause_max);
         loop {
-            // Only the first request causes signing; later ones block until renewal.
+            // Only the first leaf request needs a signing permit; later requests just block until the certificate is renewed.
             let permit = if index == 0 { Box::pin(self.set.signing.acquire()).await.ok() } else { None };
             let is_busy =
                 match self.set.agent.leaf(tenancy, service, hosts, &self.key.0, index, PACE.wait).await {
@@ -412,7 +412,7 @@ fn set_leaf_error(entry: &Weak<Entry>, service: &str, error: Option<Str>) {
     }
 }
 
-/// Logs the first failure of a series, and records the first permission error.
+/// Logs a watch's error unless the watch was already failing, and records the first permission denial.
 fn report_failure(is_failing: &mut bool, input: &Input, error: &RequestError, entry: &Weak<Entry>) {
     let is_denial = matches!(error, RequestError::PermissionDenied(_));
     let newly_denied = entry.upgrade().filter(|entry| is_denial && !entry.denied.swap(true, Relaxed));

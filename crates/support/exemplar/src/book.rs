@@ -63,7 +63,7 @@ fn label(key: &str) -> &str {
 }
 
 impl Book {
-    /// Reads the file; one that does not exist is empty.
+    /// Reads the recorded examples at `path`. A missing file counts as empty.
     pub fn open(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         let text = std::fs::read_to_string(&path).unwrap_or_default();

@@ -23,7 +23,7 @@ pub struct Step {
 pub struct Choice {
     /// The enum's name.
     pub name: &'static str,
-    /// All its variants.
+    /// The names of all variants of the enum.
     pub variants: &'static [&'static str],
     /// Whether the enum is the top-level value.
     pub outermost: bool,
@@ -32,11 +32,11 @@ pub struct Choice {
 /// A generated value and the types encountered while generating it.
 #[derive(Debug)]
 pub struct Made<T> {
-    /// The value.
+    /// The generated example value.
     pub value: T,
     /// The enums that defaulted to their first variant. Further steps can select their other variants.
     pub choices: Vec<Choice>,
-    /// `Name: fields` of each struct.
+    /// The shape of each struct in the value, as `Name: fields`.
     pub shapes: BTreeSet<String>,
 }
 
@@ -105,7 +105,7 @@ impl de::Error for Refused {
 #[derive(Default)]
 struct Maker<'s> {
     steps: &'s [Step],
-    /// `None` makes a full example.
+    /// The source of random choices; `None` generates a fully populated example.
     dice: Option<Dice<'s>>,
     choices: Vec<Choice>,
     shapes: BTreeSet<String>,

@@ -46,7 +46,7 @@ struct Term {
     failed: bool,
 }
 
-/// The backups of one instance.
+/// Schedules and runs the backups of one snapshot agent.
 pub struct Backups<'a> {
     pub(crate) config: &'a Config,
     pub(crate) clock: &'a dyn WallClock,
@@ -106,7 +106,7 @@ impl<'a> Backups<'a> {
         }
     }
 
-    /// Aborts unfinished uploads.
+    /// Gives up the leader role and aborts unfinished uploads.
     pub async fn step_down(&self) {
         if self.role.get() == Role::Leader {
             self.role.set(Role::FormerLeader);
@@ -213,7 +213,7 @@ impl<'a> Backups<'a> {
         None
     }
 
-    /// Destinations that are due together share one snapshot.
+    /// Returns a snapshot for the backup that is `due`. Destinations that are due together share one download.
     async fn snapshot(&self, client: &Client, due: Instant) -> Result<Rc<Snapshot>, String> {
         let mut current = self.current.lock().await;
         if let Some(shared) = current.upgrade().filter(|snapshot| snapshot.taken + SHARE_WINDOW >= due) {

@@ -36,7 +36,7 @@ pub(crate) struct Status {
     pub(crate) retention_error: Option<String>,
 }
 
-/// Consecutive failures.
+/// The state of a destination whose latest backup attempts have failed.
 #[derive(Clone)]
 pub(crate) struct Failing {
     pub(crate) count: u32,
@@ -60,7 +60,7 @@ pub(crate) struct Destination {
     pub(crate) label: String,
     pub(crate) status: Mutex<Status>,
     storage: Storage,
-    /// Locked while the storage is in use.
+    /// The verification results of stored backups. The mutex is held while the storage is in use.
     verdicts: tokio::sync::Mutex<Verdicts>,
 }
 

@@ -20,7 +20,7 @@ pub enum StartError {
     Destination {
         /// The destination's name in logs.
         label: String,
-        /// The client's message.
+        /// The storage client's error message.
         reason: String,
     },
 }
@@ -53,7 +53,7 @@ pub enum DestinationError {
         /// The error message.
         reason: String,
     },
-    /// The backup is stored, but expired ones remain.
+    /// The new backup was stored, but expired backups could not be deleted.
     #[error("{label}: cannot delete old backups: {reason}")]
     Retention {
         /// The destination's name in logs.

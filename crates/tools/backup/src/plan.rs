@@ -34,7 +34,7 @@ pub(crate) fn name(id: u64) -> String {
     format!("{NAME_PREFIX}{id:019}-praetor.snap")
 }
 
-/// The inverse of [`name`].
+/// Parses a backup's ID from its file name. The inverse of [`name`].
 pub(crate) fn id_of(file: &str) -> Option<u64> {
     let id = file.strip_prefix(NAME_PREFIX)?.strip_suffix("-praetor.snap")?.parse().ok()?;
     (name(id) == file).then_some(id)

@@ -13,13 +13,13 @@ use tokio::{sync::Notify, time::timeout};
 const TTL: Duration = Duration::from_secs(30);
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
-/// The service of one instance.
+/// The Consul service registration of one snapshot agent.
 pub struct Registration<'a> {
     backups: &'a Backups<'a>,
     id: String,
     /// The number of checks registered with the agent; `None` if unknown.
     registered: Option<usize>,
-    /// The last error, which is logged once.
+    /// The last registration error, kept so that repeats are not logged.
     error: Option<String>,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Registration<'a> {
         self.registered = None;
         loop {
             let mut published = self.publish(client).await;
-            // The agent may have lost the registration in a restart.
+            // Register again on a 404: the Consul agent may have lost the registration in a restart.
             if matches!(published, Err(ClientError::Status { status: 404, .. })) {
                 published = self.publish(client).await;
             }
@@ -121,7 +121,7 @@ impl<'a> Registration<'a> {
     }
 }
 
-/// The worst status of all destinations, and a line for each.
+/// The health check result: the worst status of all backup destinations, and one output line per destination.
 fn health(backups: &Backups<'_>) -> (&'static str, String) {
     let (mut worst, mut lines) = (0, Vec::new());
     for destination in &backups.destinations {

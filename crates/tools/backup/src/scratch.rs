@@ -20,7 +20,7 @@ use tokio::io::AsyncWriteExt;
 /// The idle timeout of a download. It also covers the time that a server takes to start a snapshot.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A download.
+/// The byte stream of a snapshot being downloaded.
 pub(crate) type Chunks = BoxStream<'static, Result<Bytes, String>>;
 
 pub(crate) struct Scratch {

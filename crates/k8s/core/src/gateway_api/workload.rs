@@ -138,7 +138,7 @@ struct Workload<'a> {
     gateway: &'a Gateway<'a>,
     config: &'a Config,
     release: &'a Release,
-    /// The container's port for each port of the Service.
+    /// Maps each Service port to its container port.
     ports: BTreeMap<u16, u16>,
 }
 
@@ -235,7 +235,7 @@ impl Workload<'_> {
         Service { metadata, spec: Some(spec), status: None }
     }
 
-    /// The `current` replicas are kept, so that `kubectl scale` and autoscalers work within the class's bounds.
+    /// Builds the Deployment. Keeps the `current` replica count, within the class's bounds, so `kubectl scale` and autoscalers work.
     fn deployment(&self, current: Option<u32>) -> Deployment {
         let Self { gateway, config, release, .. } = *self;
         let (min, max) = config.instances().into_inner();

@@ -17,7 +17,7 @@ pub(crate) fn is_own_container(container: &Container) -> bool {
 /// A pod under admission, with its namespace context.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
-    /// The pod, which may lack a name and a namespace.
+    /// The pod under admission. Its name and namespace may still be unset.
     pub pod: &'a Pod,
     /// The pod's namespace.
     pub namespace: &'a str,
@@ -36,9 +36,9 @@ pub struct Injection {
     pub pod: Pod,
     /// The JSON patch. It preserves fields that [`Pod`] does not model.
     pub patch: Patch,
-    /// Settings that have no effect or are likely to cause trouble.
+    /// Warnings about pod settings that have no effect or are likely to cause trouble.
     pub warnings: Vec<String>,
-    /// Why the API server will refuse the pod, if the resources of the injected containers are the cause.
+    /// The quota or limit violation caused by the injected containers, for which the API server will reject the pod.
     pub violation: Option<String>,
 }
 

@@ -17,7 +17,7 @@ pub(super) const DEFAULT_GRACE_SECONDS: i64 = 30;
 pub(super) struct Adapted {
     /// The names of the containers that are already adapted.
     pub(super) containers: BTreeSet<String>,
-    /// The seconds between the pod's deletion and SIGTERM.
+    /// The application's shutdown delay: seconds between the pod's deletion and SIGTERM.
     pub(super) delay: i64,
     /// The seconds to add to the pod's termination grace period the first time a container gets a shutdown delay.
     pub(super) extension: i64,

@@ -41,7 +41,7 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    /// One proxy, or one for each service of a multi-port pod.
+    /// Returns the pod's sidecars: normally one, but one per service in a multi-port pod.
     pub(super) fn all(
         settings: &Settings,
         services: &[String],
@@ -143,7 +143,7 @@ impl Proxy {
         }
     }
 
-    /// The ports on which the sidecar listens, and their uses.
+    /// The ports on which the sidecar listens, each with a description of its purpose.
     fn ports(&self) -> impl Iterator<Item = (u16, &'static str)> {
         let Settings { position, metrics, .. } = &self.settings;
         let merge = metrics.as_ref().and_then(|metrics| metrics.merge.as_ref());
@@ -219,7 +219,7 @@ pub(super) fn add_volumes(
 ) -> Result<(), Refusal> {
     let memory = EmptyDirVolumeSource { medium: Some("Memory".to_owned()), ..Default::default() };
     let shared = Volume { name: VOLUME.to_owned(), empty_dir: Some(memory), ..Default::default() };
-    // The controller creates the ConfigMap once the namespace has a mesh pod.
+    // The volume is optional because the controller creates the CA ConfigMap only once the namespace has a mesh pod.
     let ca_bundle = ca_bundle.map(|name| Volume {
         name: CA_BUNDLE_VOLUME.to_owned(),
         config_map: Some(ConfigMapVolumeSource {
@@ -269,7 +269,7 @@ pub(super) fn add_volumes(
     }
 }
 
-/// Decodes an annotation that holds a JSON array. A field that `T` would drop is an error.
+/// Decodes an annotation that holds a JSON array of `T`. Unknown fields are an error.
 fn json_list<T: DeserializeOwned + Serialize>(reader: &Reader<'_>, name: &str) -> Result<Vec<T>, Invalid> {
     let Some(text) = reader.annotations.text(name) else { return Ok(Vec::new()) };
     let written: Vec<Value> =

@@ -18,7 +18,7 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Parses the file, ignoring lines that it does not know.
+    /// Parses the text of a `resolv.conf`, ignoring unrecognised lines.
     pub fn parse(text: &str) -> Self {
         let mut resolver = Self::default();
         for line in text.lines() {

@@ -36,7 +36,7 @@ pub(super) fn service_of_account(name: &str) -> Result<String, Refusal> {
     }
 }
 
-/// The token of each sidecar, or none when ACLs are off.
+/// Returns the service account token that each sidecar logs in with. Empty when ACLs are off.
 pub(super) fn tokens(
     injector: &Injector,
     reader: &Reader<'_>,
@@ -71,7 +71,7 @@ pub(super) fn tokens(
     Ok(vec![own()?])
 }
 
-/// A pod has one ServiceAccount, so each further service takes its token from a Secret with the service's name.
+/// Mounts a token from the Secret named after `service`. Multi-port pods need this, as a pod has only one ServiceAccount.
 fn from_secret(position: usize, service: &str) -> Token {
     let name = format!("consul-service-account-{position}");
     let secret = SecretVolumeSource { secret_name: Some(service.to_owned()), ..Default::default() };

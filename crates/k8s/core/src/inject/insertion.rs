@@ -41,7 +41,7 @@ pub(super) fn insert(before: &Pod, pod: &mut Pod, mut insertions: Vec<Insertion>
     Ok(patch)
 }
 
-/// The path of a container in a patch.
+/// The JSON Pointer to the pod's container or init container at `index`.
 pub(super) fn pointer(init: bool, index: usize) -> Result<PointerBuf, Refusal> {
     let field = if init { "initContainers" } else { "containers" };
     format!("/spec/{field}/{index}")

@@ -4,7 +4,7 @@ use crate::annotations::{Annotations, PREFIX};
 use k8s_openapi::api::core::v1::Pod;
 
 const REPORTED_MAX: usize = 10;
-/// A longer name is not a valid annotation, and is slow to compare.
+/// The longest annotation name checked for typos. Longer names are invalid anyway, and slow to compare.
 const NAME_BYTES_MAX: usize = 80;
 
 /// Every pod annotation that is read or written, except `service-meta-*`.

@@ -44,7 +44,7 @@ pub(super) struct Lifecycle {
     pub(super) settings: sidecar::Lifecycle,
     /// Whether the sidecar is placed before the application containers or, if it is native, before the pod's init containers.
     first: bool,
-    /// The seconds between the pod's deletion and SIGTERM.
+    /// The application's shutdown delay: seconds between the pod's deletion and SIGTERM.
     delay: i64,
     /// Whether to leave the termination grace period unchanged. A user who sets the shutdown delay explicitly is assumed to have sized the
     /// grace period to match.
@@ -52,7 +52,7 @@ pub(super) struct Lifecycle {
     /// The timing of the startup probe, if there is one.
     startup: Option<Probe>,
     liveness_failure_seconds: u16,
-    /// Whether readiness is `GET /ready`, as opposed to a TCP connection.
+    /// Whether the readiness probe is `GET /ready` rather than a TCP connect.
     http_readiness: bool,
 }
 

@@ -11,7 +11,7 @@ const MERGING: &str = "enable-metrics-merging";
 const TLS_FILES: [&str; 4] =
     ["prometheus-cert-file", "prometheus-key-file", "prometheus-ca-file", "prometheus-ca-path"];
 
-/// `None` when metrics are off. The annotations are validated either way.
+/// Reads the pod's metrics settings; `None` when metrics are off. The annotations are validated either way.
 pub(super) fn read(
     reader: &Reader<'_>,
     values: &Values,

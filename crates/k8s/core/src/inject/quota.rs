@@ -57,7 +57,7 @@ impl Bounds {
 }
 
 impl Quotas {
-    /// The bounds of a `Container` or a `Pod`, by resource.
+    /// The LimitRange bounds for the limit type `kind` (`Container` or `Pod`), by resource name.
     pub(super) fn bounds(&self, kind: &str) -> BTreeMap<&str, Bounds> {
         let items = self.ranges.iter().flat_map(|range| &range.spec).flat_map(|spec| &spec.limits);
         let mut bounds = BTreeMap::<&str, Bounds>::new();

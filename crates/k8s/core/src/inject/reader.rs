@@ -12,7 +12,7 @@ pub(super) const SERVICE_PORT: &str = "connect-service-port";
 
 pub(super) struct Reader<'a> {
     pub(super) target: Target<'a>,
-    /// Has at least one container.
+    /// The pod's spec, which has at least one container.
     pub(super) spec: &'a PodSpec,
     pub(super) annotations: Annotations<'a>,
     warnings: RefCell<Vec<String>>,

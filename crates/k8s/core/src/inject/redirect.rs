@@ -20,7 +20,7 @@ const LISTS: [(&str, ListField); 4] = [
     ("transparent-proxy-exclude-uids", |redirect| &mut redirect.exclude_uids),
 ];
 
-/// `None` when redirection is off. The annotations are validated either way.
+/// Reads the pod's traffic redirection settings; `None` when redirection is off. The annotations are validated either way.
 pub(super) fn read(
     reader: &Reader<'_>,
     values: &Values,

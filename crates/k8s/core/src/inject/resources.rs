@@ -28,7 +28,6 @@ pub(super) fn display(amount: Milli) -> String {
     format!("{}{suffix}", amount / unit)
 }
 
-/// The request and the limit of one resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage {
     pub(super) request: Option<Milli>,

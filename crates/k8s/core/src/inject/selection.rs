@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 pub struct Decision {
     /// Whether to inject a sidecar.
     pub inject: bool,
-    /// The rule that decided, as a clause that can follow "because".
+    /// Why the pod is or is not injected, worded to follow "because" in a message.
     pub reason: String,
 }
 

@@ -86,7 +86,7 @@ struct Namespace<'a> {
 }
 
 impl Namespace<'_> {
-    /// The pod as the API server would validate it.
+    /// Returns the pod spec with the injected containers at `sizes`, as the API server would see it during validation.
     fn inject(&self, sizes: &Sizes, insertions: &[Insertion]) -> PodSpec {
         let mut insertions = insertions.to_vec();
         sizes.apply(&mut insertions);

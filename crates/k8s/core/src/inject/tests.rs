@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 const TOKEN_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// One admission, with defaults that a test changes.
+/// The inputs of one admission request. Tests override the defaults.
 struct Case {
     install: Install,
     cluster: Cluster,
@@ -21,7 +21,7 @@ struct Case {
     pod: Value,
 }
 
-/// The patched JSON, and the warnings.
+/// The patched pod as JSON, and the admission warnings.
 struct Outcome(Value, Vec<String>);
 
 impl Case {
@@ -666,7 +666,7 @@ fn with_the_cni_plugin_the_init_container_is_unprivileged() {
     assert_eq!(out.container(INIT)["securityContext"], expected);
     assert!(out.settings(INIT).cni);
     assert!(case().spec(json!({ "hostUsers": false })).refused().contains("hostUsers"));
-    // Older images refuse a setting that they do not know.
+    // `cni` must be omitted when it is off, because older images reject unknown settings.
     assert!(!Case::new(&[]).admitted().env(INIT)[VARIABLE].contains("cni"));
 }
 

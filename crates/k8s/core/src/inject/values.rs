@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The section `connectInject`.
+/// The chart's `connectInject` values.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Values {
@@ -25,10 +25,10 @@ pub(super) struct Values {
     pub(super) metrics: Metrics,
     pub(super) init_container: InitContainer,
     pub(super) sidecar_proxy: SidecarProxy,
-    /// From the section `dns`.
+    /// Whether pods use Consul DNS by default, from the chart's `dns` values.
     #[serde(skip)]
     pub(super) consul_dns: bool,
-    /// From the section `global`.
+    /// The chart value `global.meshProxy`.
     #[serde(skip)]
     pub(super) mesh_proxy: MeshProxy,
 }
@@ -117,7 +117,7 @@ impl Quantity {
         quantity.ok_or_else(|| format!("{text:?} is not a quantity such as 100m or 128Mi"))
     }
 
-    /// The approximate value.
+    /// The quantity as an approximate number.
     pub(super) fn amount(&self) -> Option<f64> {
         crate::quantity::amount(&self.0)
     }

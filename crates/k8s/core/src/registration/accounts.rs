@@ -34,7 +34,7 @@ pub(super) struct NameError {
 }
 
 impl Cluster {
-    /// Checks the name of a pod with one service, or all names of a multi-port pod.
+    /// Checks a pod's service name (every name, for a multi-port pod) against the identity of its ServiceAccount.
     pub(super) fn check_names(&self, pod: &Workload, name: &Str) -> Result<(), NameError> {
         // Gateways other than API gateways are exempt: they run in the release's namespace and log in with roles.
         if !self.settings.checks_accounts
@@ -88,7 +88,7 @@ impl Cluster {
                 true,
                 format!("its ServiceAccount {account:?} does not exist, so it cannot log in as {name:?}"),
             ),
-            // A pod that logged in before its ServiceAccount was annotated serves until it is replaced.
+            // A pod that logged in before its ServiceAccount was annotated keeps serving under the account's name until replaced.
             Some(identity) => object(
                 name == account,
                 format!(

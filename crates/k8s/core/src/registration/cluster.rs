@@ -104,16 +104,16 @@ pub struct KubeService {
     namespace: Str,
     selector: Vec<(Str, Str)>,
     pub(super) kind: ServiceType,
-    /// Empty for a headless Service.
+    /// The Service's cluster IPs. Empty for a headless Service.
     pub(super) cluster_ips: Vec<Str>,
     pub(super) load_balancer: Option<Str>,
-    /// TCP ports only.
+    /// The Service's TCP ports. Other protocols are left out.
     pub(super) ports: Vec<ServicePort>,
     pub(super) ignored: Vec<IgnoredField>,
 }
 
 impl KubeService {
-    /// `None` for a Service without a selector, or one labelled `service-ignore`.
+    /// Extracts the fields that registrations need. `None` if the Service has no selector or is labelled `service-ignore`.
     pub fn of(service: &Service) -> Option<Self> {
         let spec = service.spec.as_ref()?;
         let selector = spec.selector.as_ref().filter(|selector| !selector.is_empty())?;
@@ -179,10 +179,10 @@ impl KubeService {
     }
 }
 
-/// A pod, or the annotation that makes it unusable.
+/// A parsed pod, or the pod's identity and the invalid annotation that prevented parsing.
 type StoredPod = Result<Arc<Workload>, Arc<(PodRef, Invalid)>>;
 
-/// The part of a pod that registrations depend on. Clones share it.
+/// The pod fields that registrations depend on. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct KubePod(StoredPod);
 

@@ -36,7 +36,7 @@ impl IgnoredField {
         fields.into_iter().filter_map(|(field, is_set)| is_set.then_some(field)).collect()
     }
 
-    /// A clause that can follow "The Service has".
+    /// Describes the ignored field for a warning, worded to follow "The Service has".
     pub(super) fn problem(self) -> &'static str {
         match self {
             Self::InternalTrafficPolicy => {

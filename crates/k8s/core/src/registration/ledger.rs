@@ -34,7 +34,7 @@ pub(super) struct Entry {
     pub(super) name: Option<Str>,
     pub(super) namespace: Str,
     pub(super) virtual_ips: Vec<Claim>,
-    /// The rows that may exist.
+    /// The pod's rows that may exist in the catalog, including rows of unconfirmed writes.
     rows: Vec<RowKey>,
     /// The hash of the last written registration, and the highest Raft index of its rows. `None` if the catalog may differ.
     written: Option<(u64, u64)>,
@@ -59,7 +59,7 @@ impl Entry {
     }
 }
 
-/// The writes for one pod.
+/// The catalog writes that bring one pod's registration up to date.
 #[derive(Debug)]
 pub struct Change {
     /// The pod's UID.
@@ -195,7 +195,7 @@ impl Snapshot {
         self.pods.values().filter_map(|pod| pod.primary.as_ref())
     }
 
-    /// The namespaces of the instances added so far.
+    /// The Consul namespaces of the service instances in this snapshot.
     pub fn namespaces(&self) -> BTreeSet<Str> {
         self.pods.values().flat_map(|pod| &pod.rows).map(|row| row.namespace.clone()).collect()
     }
@@ -215,7 +215,7 @@ fn is_own_node(cluster: &Cluster, node: &str) -> bool {
     node.strip_suffix("-virtual").is_some_and(|name| cluster.has_node(name))
 }
 
-/// The rows of all pods, by UID.
+/// Tracks the catalog rows written for each pod, by pod UID.
 #[derive(Debug, Default)]
 pub struct Ledger {
     pub(super) entries: BTreeMap<Str, Entry>,

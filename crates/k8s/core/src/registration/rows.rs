@@ -29,10 +29,10 @@ pub fn virtual_node(node: &str) -> Str {
     Str::new(format!("{node}-virtual"))
 }
 
-/// An event for a pod.
+/// A Kubernetes Event to post on a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// The pod.
+    /// The pod that the event is about.
     pub pod: PodRef,
     /// Whether the event is a warning.
     pub warning: bool,
@@ -50,10 +50,10 @@ impl Notice {
     }
 }
 
-/// The rows that a pod should have.
+/// The desired catalog rows of a pod: its node, service instances and checks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Registration {
-    /// The pod.
+    /// The pod being registered.
     pub pod: PodRef,
     /// The service name. For a multi-port pod, the name of the first service.
     pub name: Str,
@@ -104,7 +104,7 @@ impl Cluster {
 
     fn of_gateway(&self, pod: &Workload, gateway: &Gateway) -> Result<Registration, String> {
         let settings = &self.settings;
-        // Anyone who can create a pod can annotate it, so only the release's own gateways choose their namespace.
+        // Any pod author can set annotations, so only gateways in the release's namespace may choose their Consul namespace.
         let namespace = if gateway.kind == Kind::Api {
             Str::new(settings.namespaces.of(&pod.pod.namespace))
         } else if pod.pod.namespace != settings.release_namespace {
@@ -191,7 +191,7 @@ impl Cluster {
         Ok(registration)
     }
 
-    /// Adds the service at `position` of the pod, and its proxy.
+    /// Adds the pod's service at index `position`, and its sidecar proxy, to `registration`.
     fn add_service(
         &self,
         registration: &mut Registration,

@@ -560,7 +560,7 @@ fn a_router_has_the_cluster_ip_of_its_service_while_both_exist() {
     assert_eq!(writes(&mut cluster, Some(("own", 3))), ["web 0"]);
 }
 
-/// The virtual IPs of a redirected pod with these Services, and the reasons of its warnings.
+/// Registers a transparent-proxy pod with `services`. Returns its virtual IPs and the reasons of its warning events.
 fn reach(annotations: Value, services: &[Value]) -> (Vec<Str>, Vec<&'static str>) {
     let (mut cluster, mut ledger, mut catalog) = (cluster(&install()), Ledger::default(), Catalog::default());
     let mut pod = pod("p", annotations);

@@ -84,7 +84,7 @@ pub(crate) struct ServiceRow {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Role {
-    /// `None` for an application.
+    /// The service kind of a proxy or gateway. `None` for an application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) kind: Option<ServiceKind>,
     pub(crate) port: u16,
@@ -132,7 +132,7 @@ pub(crate) struct TaggedAddress {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Proxy {
     pub(crate) config: Map<String, Value>,
-    /// `None` for a gateway.
+    /// The proxy fields specific to sidecars. `None` for a gateway.
     #[serde(flatten)]
     pub(crate) sidecar: Option<Sidecar>,
 }

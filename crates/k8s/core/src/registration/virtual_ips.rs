@@ -54,7 +54,7 @@ impl Routers {
     }
 }
 
-/// The envelope of a `service-router` entry.
+/// The identifying fields and metadata of a `service-router` config entry.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Router<'a> {
@@ -64,7 +64,7 @@ struct Router<'a> {
     create_index: u64,
 }
 
-/// The addresses that were assigned to each service.
+/// The cluster IPs assigned to each mesh service as virtual IPs.
 #[derive(Debug, Default)]
 pub struct VirtualIps {
     assigned: BTreeMap<Service, BTreeSet<Str>>,
@@ -76,7 +76,7 @@ pub struct VirtualIps {
     routers: Routers,
     /// The addresses that were assigned only because of a router. They are withdrawn when the router is deleted.
     routed: BTreeSet<Str>,
-    /// Whether the assignments of the previous controller have been taken over.
+    /// Whether the virtual IP assignments made by the previous controller have been adopted.
     adopted: bool,
 }
 

@@ -80,9 +80,9 @@ pub struct Workload {
     pub(super) token_secrets: Vec<Str>,
     pub(super) first_container: Str,
     pub(super) container_ports: Vec<Port>,
-    /// From `connect-service`. Several names make a multi-port pod, with one port each.
+    /// The service names from the `connect-service` annotation. A multi-port pod has several, with one port each.
     pub(super) names: Vec<Str>,
-    /// From `connect-service-port`. For a single name, the default port comes first.
+    /// The ports from the `connect-service-port` annotation. In a single-service pod, the default port comes first.
     pub(super) ports: Vec<Port>,
     pub(super) kubernetes_service: Option<Str>,
     pub(super) tags: Vec<String>,
@@ -211,7 +211,7 @@ fn exposed_paths(pod: &Pod, settings: Option<&sidecar::Settings>) -> Result<Opti
     let annotations = Annotations(pod.metadata.annotations.as_ref());
     let given = json::<Vec<Map<String, Value>>>(annotations, KEY, "a JSON array of objects")?;
     let probes = sidecar_variable(pod, sidecar::PROBES_VARIABLE).filter(|_| init_message(pod) == Some(""));
-    // The injector has escaped `$` for the kubelet.
+    // The injector wrote `$` as `$$` to prevent the kubelet's variable expansion; undo that.
     let probes = probes.and_then(|text| serde_json::from_str::<Vec<Probe>>(&text.replace("$$", "$")).ok());
     let Some((probes, ready_port)) = probes.zip(settings.and_then(|settings| settings.ready_port)) else {
         return Ok(given.and(annotations.text(KEY).map(Box::from)));

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use types::names::{ANY, DEFAULT, fold};
 
-/// Where an instance is registered. The status records it, so that an edit or a deletion can remove the instance.
+/// The catalog location of a service instance. Kept in the resource's status so that an edit or deletion can deregister it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of a catalog deregistration")]
@@ -28,7 +28,7 @@ impl Instance {
     }
 }
 
-/// The fields and types of the `spec`.
+/// The schema of a `Registration` resource's `spec`.
 pub(super) fn shape() -> Shape {
     use Shape::{Boolean, Integer, Text};
     let map = |item| Shape::Map(Box::new(item));

@@ -22,7 +22,7 @@ impl History {
         self.owners.contains(&resource.uid)
     }
 
-    /// Records that the resource owns its entry.
+    /// Records that the custom resource owns its config entry.
     pub fn note_owner(&mut self, resource: &Resource) {
         self.owners.insert(resource.uid.clone());
     }
@@ -45,12 +45,12 @@ impl History {
         }
     }
 
-    /// The deleted resources of a kind whose entries may still exist.
+    /// The deleted custom resources of `kind` whose config entries may still exist.
     pub fn vanished(&self, kind: &Kind) -> impl Iterator<Item = &Arc<Resource>> {
         self.vanished.values().filter(move |resource| resource.kind == kind)
     }
 
-    /// Forgets a vanished resource once its entry is deleted or is known to stay.
+    /// Stops tracking a deleted resource, once its config entry has been deleted or is to be kept.
     pub fn forget(&mut self, resource: &Resource) {
         self.vanished.remove(&resource.uid);
     }

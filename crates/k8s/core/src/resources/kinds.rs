@@ -26,15 +26,15 @@ const fn local(kind: &'static str, plural: &'static str, entry: &'static str) ->
     Kind { kind, plural, entry, global: false }
 }
 
-/// An external service in the catalog.
+/// The resource kind that registers an external service in the catalog.
 pub const REGISTRATION: &Kind = &local("Registration", "registrations", "");
-/// The services behind a terminating gateway.
+/// The resource kind that links services to a terminating gateway.
 pub const TERMINATING_GATEWAY: &Kind =
     &local("TerminatingGateway", "terminatinggateways", "terminating-gateway");
 
-/// The side of a peering that generates the token.
+/// The resource kind for the side of a peering that generates the peering token.
 pub const PEERING_ACCEPTOR: &Kind = &global("PeeringAcceptor", "peeringacceptors", "");
-/// The side of a peering that submits the token.
+/// The resource kind for the side that establishes a peering with the acceptor's token.
 pub const PEERING_DIALER: &Kind = &global("PeeringDialer", "peeringdialers", "");
 /// The kinds that exist only with `global.peering.enabled`.
 pub const PEERING_KINDS: [&Kind; 2] = [PEERING_ACCEPTOR, PEERING_DIALER];
@@ -58,7 +58,7 @@ pub const KINDS: &[&Kind] = &[
 ];
 
 impl Kind {
-    /// The kind with this name in manifests.
+    /// Looks up a resource kind by the `kind` field of a manifest.
     pub fn named(kind: &str) -> Option<&'static Self> {
         KINDS.iter().copied().chain(PEERING_KINDS).find(|known| known.kind == kind)
     }

@@ -1,4 +1,4 @@
-//! `PeeringAcceptor` and `PeeringDialer`: their specs, and the next step for each.
+//! Parses `PeeringAcceptor` and `PeeringDialer` specs, and decides how to reconcile each resource.
 
 use super::{
     Content, Kind, PEERING_ACCEPTOR, Resource, Target,
@@ -12,7 +12,7 @@ use types::names::DEFAULT;
 
 /// The only supported backend for storing peering tokens.
 const BACKEND: &str = "kubernetes";
-/// Raising this annotation renews an acceptor's token, or makes a dialer submit its token again.
+/// Incrementing this annotation makes an acceptor generate a new peering token, or a dialer re-establish the peering.
 const VERSION_ANNOTATION: &str = "consul.hashicorp.com/peering-version";
 
 #[derive(Deserialize)]
@@ -106,35 +106,35 @@ pub(super) fn translate(manifest: &Manifest<'_>) -> (Target, Result<Content, Str
 /// The observed state for a peering resource.
 #[derive(Clone, Copy)]
 pub struct Observed<'a> {
-    /// Identifies this release.
+    /// The identifier of this Helm release.
     pub release: &'a str,
     /// The peering with the same name as the resource.
     pub peering: Option<&'a Peering>,
-    /// The Secret that the spec names.
+    /// The peering token Secret named in the resource's spec, if it exists.
     pub secret: Option<&'a TokenSecret>,
 }
 
 /// The relevant fields of a token Secret.
 pub struct TokenSecret {
-    /// The value at the spec's key; empty if there is none.
+    /// The peering token stored under the key named in the spec; empty if the key is missing.
     pub token: String,
     /// Whether the peering resource owns the Secret.
     pub owned: bool,
 }
 
-/// The next step for a resource.
+/// The next reconciliation step for a `PeeringAcceptor` or `PeeringDialer`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// Report the outcome, and change nothing.
     Report(Outcome),
     /// Remove the finalizer, after deleting the peering if `delete` is set.
     Finalize {
-        /// Whether the peering belongs to the resource.
+        /// Whether to delete the peering, which is the case if the resource owns it.
         delete: bool,
     },
     /// Generate a token and store it in the Secret.
     Generate,
-    /// Submit the Secret's token.
+    /// Establish the peering with the token in the Secret.
     Establish,
 }
 

@@ -1,4 +1,4 @@
-//! Decides which resource controls an entry, who owns the stored entry, and what to write or delete.
+//! Plans config entry writes and deletions, resolving conflicts between custom resources and checking entry ownership.
 
 use super::{
     Content, Kind, Resource, Target,
@@ -14,7 +14,7 @@ use types::{
     names::{DEFAULT, fold},
 };
 
-/// A config entry that the servers list.
+/// A config entry as stored on the servers.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Value")]
 pub struct Stored {
@@ -97,7 +97,7 @@ impl Owner {
 /// The resources that claim one target.
 #[derive(Debug, Default)]
 pub struct Claims<'a> {
-    /// The oldest resource that is not being deleted.
+    /// The resource that controls the config entry: the oldest claimant that is not being deleted.
     pub winner: Option<&'a Resource>,
     /// Newer resources that conflict with the winner.
     pub losers: Vec<&'a Resource>,
@@ -168,7 +168,7 @@ pub enum Action {
     Unclaimed,
 }
 
-/// One entry, its resources, and the action.
+/// The planned action for one config entry, with the custom resources that claim the entry.
 #[derive(Debug)]
 pub struct Step<'a> {
     /// The name of the entry.

@@ -83,7 +83,7 @@ impl Shape {
         Self::Record(shapes)
     }
 
-    /// Checks names and types, and calls `visit` with the path of each record. `null` counts as absent.
+    /// Validates the field names and types of `value`, and calls `visit` with the path of each record. `null` counts as absent.
     pub(crate) fn check(
         &self,
         path: &str,

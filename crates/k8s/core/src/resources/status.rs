@@ -8,7 +8,7 @@ const SYNCED: &str = "Synced";
 /// The maximum message length in bytes.
 const MESSAGE_MAX: usize = 8192;
 
-/// The status of any kind. Unset fields are not encoded, so it also serves as a merge patch.
+/// The `status` of a custom resource of any kind. Unset fields are omitted, so it also serves as a merge patch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Status {
@@ -16,7 +16,7 @@ pub struct Status {
     pub(super) conditions: Vec<Condition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_synced_time: Option<String>,
-    /// The instance of a `Registration`.
+    /// The catalog instance that a `Registration` resource has registered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registered: Option<Instance>,
     /// Where the last peering token was stored.
@@ -37,7 +37,7 @@ impl Status {
     }
 }
 
-/// The Secret of a peering token. Unlike in a spec, fields may be missing or unknown.
+/// A reference to a peering token's Secret, as recorded in a status. Missing and unknown fields are tolerated, unlike in a spec.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecordedSecret {
@@ -65,7 +65,7 @@ impl Condition {
     }
 }
 
-/// Why a resource is not in effect.
+/// Why a custom resource failed to sync to Consul.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The spec cannot be translated.

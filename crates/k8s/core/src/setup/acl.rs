@@ -9,19 +9,19 @@ use types::names::DEFAULT;
 /// The description prefix of every object that the job manages.
 pub const MANAGED: &str = "Managed by the Helm chart";
 
-/// The plan of the ACL job.
+/// The input of the setup job that creates the release's ACL objects.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Acls {
     /// How to reach the servers.
     pub servers: Servers,
-    /// The token with which the job writes.
+    /// The Secret key that holds the job's own ACL token.
     pub token: SecretKey,
     /// The prefix of the names of the release's objects.
     pub full_name: String,
     /// The local datacenter.
     pub datacenter: String,
-    /// Set in a secondary datacenter.
+    /// The primary datacenter. Set only in a secondary datacenter.
     pub primary: Option<Primary>,
     /// The admin partition, if partitions are on.
     pub partition: Option<String>,
@@ -30,7 +30,7 @@ pub struct Acls {
     pub peering: bool,
     /// Whether Consul namespaces are on.
     pub namespaces_enabled: bool,
-    /// The namespaces of mesh pods.
+    /// How the Kubernetes namespaces of mesh pods map to Consul namespaces.
     pub namespaces: NamespaceMapping,
     /// Whether the anonymous token may discover services. Local tokens count as anonymous in other datacenters.
     pub anonymous_read: bool,
@@ -75,7 +75,7 @@ pub enum Duty {
     Server,
     /// A client agent, which also answers DNS queries.
     Client,
-    /// Replication into secondary datacenters, and their ACL job.
+    /// Replication into secondary datacenters. The ACL setup job of a secondary uses the same permissions.
     Replication,
     /// The snapshot agent beside each server.
     SnapshotAgent,
@@ -121,9 +121,9 @@ pub struct AuthMethod {
     pub datacenter: Option<String>,
     /// The auth method's Consul namespace.
     pub namespace: String,
-    /// The request body.
+    /// The request body that writes the auth method.
     pub body: MethodRequest,
-    /// The request bodies of the rules.
+    /// The request bodies that write the binding rules.
     pub rules: Vec<BindingRule>,
 }
 
@@ -202,7 +202,7 @@ impl Acls {
         }
     }
 
-    /// The rules of a component.
+    /// Renders the ACL policy rules of a component.
     pub fn rules(&self, component: &Component) -> String {
         let write = |resource: &str| format!("{resource} = \"write\"");
         let services = |policy, intentions| {
@@ -351,7 +351,7 @@ impl Acls {
     }
 }
 
-/// The rules to create, and the IDs of managed rules that are no longer wanted. Users' rules are left alone.
+/// Returns the binding rules to create and the IDs of obsolete managed rules. User-created rules are left alone.
 pub fn rule_changes<'a>(
     wanted: &'a [BindingRule],
     existing: &'a [BindingRule],

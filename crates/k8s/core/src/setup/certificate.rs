@@ -14,13 +14,13 @@ const RENEW_SECONDS: i64 = 365 * 86_400;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServerCert {
-    /// The Secret, with the keys `tls.crt` and `tls.key`.
+    /// The name of the Secret that stores the certificate and key as `tls.crt` and `tls.key`.
     pub secret: String,
     /// The datacenter.
     pub datacenter: String,
-    /// Names besides `server.<datacenter>.<domain>` and `localhost`.
+    /// DNS SANs in addition to `server.<datacenter>.<domain>` and `localhost`.
     pub dns_names: Vec<String>,
-    /// Addresses besides `127.0.0.1`.
+    /// IP SANs in addition to `127.0.0.1`.
     pub addresses: Vec<IpAddr>,
 }
 

@@ -13,7 +13,7 @@ pub fn other_name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
     addresses.filter(|ip| *ip != ADDRESS.ip()).map(|ip| SocketAddr::new(ip, 53)).collect()
 }
 
-/// Whether the name with these labels is `domain` or below it.
+/// Whether the DNS name made of `labels` is `domain` or a subdomain of it.
 pub fn is_in_domain<'a>(labels: impl DoubleEndedIterator<Item = &'a [u8]>, domain: &str) -> bool {
     let mut labels = labels.rev();
     let mut wanted = domain.trim_matches('.').rsplit('.');

@@ -9,12 +9,12 @@ const QUIET: Duration = Duration::from_secs(2);
 /// The admin path of the statistics that [`Traffic::from_envoy`] reads.
 pub const ENVOY_STATS: &str = "/stats?usedonly&filter=downstream_(cx%7Crq)_(active%7Ctotal)$";
 
-/// The traffic through a proxy at one moment.
+/// A sample of a proxy's connection and request counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Open TCP connections and HTTP requests. An idle HTTP connection does not count.
     pub active: u64,
-    /// The connections and requests since the start.
+    /// The number of connections and requests since the proxy started.
     pub total: u64,
 }
 

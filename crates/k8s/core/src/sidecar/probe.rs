@@ -12,11 +12,11 @@ pub const TCP_PATH: &str = "/ready";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Probe {
-    /// The port that the kubelet requests.
+    /// The sidecar port to which the kubelet sends the rewritten probe.
     pub listener_port: u16,
     /// The application's port.
     pub port: u16,
-    /// The time limit, including redirects.
+    /// The probe's timeout, including the time to follow HTTP redirects.
     pub timeout_seconds: u32,
     /// The HTTP request. `None` for a TCP probe.
     pub http: Option<Http>,

@@ -168,7 +168,7 @@ impl Proxy {
         self.registration.tagged_addresses.contains_key(&tag)
     }
 
-    /// The listener ports of the exposed paths, unless the registration binds them to an IPv6 address.
+    /// The listener ports of `Expose.Paths`. Empty if the proxy's `bind_address` is IPv6.
     pub fn exposed_ipv4_ports(&self) -> Vec<u16> {
         if self.config().text("bind_address").contains(':') {
             return Vec::new();

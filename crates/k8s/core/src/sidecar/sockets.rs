@@ -12,7 +12,7 @@ impl Sockets {
         self.listeners().any(|(_, local)| local == port)
     }
 
-    /// Whether the port has listeners, none of which accepts a connection to 127.0.0.1.
+    /// Whether something listens on the port, but not on an address that is reachable through 127.0.0.1.
     pub fn misses_loopback(&self, port: u16) -> bool {
         // The kernel prints each 32 bits of an address as a number in host order.
         let word = |bytes| format!("{:08X}", u32::from_ne_bytes(bytes));

@@ -37,7 +37,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A service instance on the sync node.
+/// A service instance on the catalog node that holds all synced Services.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
     /// The instance's Consul namespace.
@@ -75,7 +75,7 @@ impl Instance {
         self.meta.get(meta::OWNER).map(String::as_str)
     }
 
-    /// Instances that consul-k8s synced have no owner, and are adopted.
+    /// Whether `owner` manages this instance. Instances synced by consul-k8s record no owner, and are adopted.
     fn belongs_to(&self, owner: &str) -> bool {
         let synced = self.meta.get(meta::SOURCE).is_some_and(|source| source == meta::KUBERNETES)
             && self.meta.contains_key(meta::NAMESPACE);
@@ -167,10 +167,10 @@ pub fn registered(node: NodeServices, checks: Vec<CheckRow>) -> Instances {
     instances.map(|instance| (instance.key(), instance)).collect()
 }
 
-/// A write to one instance. Its operations must be in one transaction.
+/// The registration or deregistration of one service instance. Its operations must go in a single transaction.
 #[derive(Debug)]
 pub struct Change {
-    /// The instance as it will be, or as it was before its removal.
+    /// The instance to register or deregister.
     pub instance: Instance,
     /// Whether the instance is deregistered.
     pub removes: bool,
@@ -224,7 +224,7 @@ pub fn changes(node: &str, owner: &str, desired: &Instances, registered: &Instan
     changes
 }
 
-/// Splits changes into runs that fit one transaction each.
+/// Splits changes into consecutive batches that each fit one transaction.
 pub fn batches(changes: &[Change]) -> Vec<&[Change]> {
     let mut batches = Vec::new();
     let (mut start, mut operations, mut bytes) = (0, 0, 0);

@@ -8,7 +8,7 @@ use k8s_openapi::api::{
 };
 use std::collections::{BTreeMap, HashMap};
 
-/// The objects that Services refer to, indexed for lookup.
+/// The cluster's EndpointSlices, nodes and Ingress rules, indexed for resolving Service addresses.
 #[derive(Default)]
 pub struct Cluster<'a> {
     slices: HashMap<(&'a str, &'a str), Vec<&'a EndpointSlice>>,
@@ -28,7 +28,7 @@ struct Route<'a> {
 pub(super) enum Port<'a> {
     Number(u16),
     Of(&'a ServicePort),
-    /// A headless Service may have no ports.
+    /// No port, as for a headless Service that declares none.
     None,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Indexes the objects.
+    /// Indexes the given EndpointSlices, nodes and Ingresses.
     pub fn new(
         slices: impl IntoIterator<Item = &'a EndpointSlice>,
         nodes: impl IntoIterator<Item = &'a Node>,
@@ -79,7 +79,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// The addresses of a Service, by its type.
+    /// The addresses to register for a Service, which depend on its `spec.type`.
     pub(super) fn targets(
         &self,
         config: &Config,
@@ -170,7 +170,7 @@ fn endpoints<'a>(slices: &[&'a EndpointSlice], spec: &ServiceSpec, port: Port<'_
         for endpoint in &slice.endpoints {
             let Some(address) = endpoint.addresses.first() else { continue };
             let ready = endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true);
-            // An endpoint is briefly in two slices while it moves, or when a new pod reuses its address.
+            // Prefer the ready duplicate: an address is briefly in two EndpointSlices when it moves or a new pod reuses it.
             if ready || !targets.contains_key(address.as_str()) {
                 let target =
                     Target { identity: address, address, port, ready: Some(ready), endpoint: Some(endpoint) };

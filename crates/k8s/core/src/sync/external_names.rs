@@ -18,12 +18,12 @@ const OWNER_LABEL: &str = "synced-by";
 /// The response of `/v1/catalog/services`: tags by service name.
 pub type Catalog = BTreeMap<String, Option<Vec<String>>>;
 
-/// The writes to the release's namespace.
+/// The planned changes to ExternalName Services in the release's namespace.
 #[derive(Debug, Default)]
 pub struct Plan {
     /// Services to create.
     pub create: Vec<Service>,
-    /// Services of this release, with the external name that they should have.
+    /// Services owned by this release that need updating, each with its new `externalName`.
     pub update: Vec<(ObjectMeta, String)>,
     /// Services of this release whose catalog service is gone.
     pub delete: Vec<ObjectMeta>,
@@ -31,7 +31,7 @@ pub struct Plan {
     pub skipped: BTreeSet<String>,
 }
 
-/// Compares the catalog with all Services in the release's namespace.
+/// Plans the ExternalName Services that mirror `catalog`. `existing` is every Service in the release's namespace.
 pub fn plan<'a>(
     config: &Config,
     install: &Install,

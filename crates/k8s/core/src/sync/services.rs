@@ -20,7 +20,7 @@ const ENDPOINT_PAIRS: usize = 4;
 /// The desired state of the catalog.
 #[derive(Debug, Default)]
 pub struct Desired {
-    /// The instances.
+    /// The service instances that the catalog should contain.
     pub instances: Instances,
     /// Why a Service is not fully synced.
     pub problems: BTreeMap<Origin, String>,

@@ -40,7 +40,7 @@ fn annotated(name: &str, value: &str) -> Value {
     json!({ "metadata": { "annotations": { crate::annotations::key(name): value } } })
 }
 
-/// Plans for the Services, with `pods` as the readiness of 10.0.0.1, 10.0.0.2 and so on.
+/// Computes the desired instances of `services`. `pods` gives the readiness of the endpoints 10.0.0.1, 10.0.0.2 and so on.
 fn plan(values: Value, services: &[Service], pods: &[bool], registered: &Instances) -> Desired {
     let endpoints = pods.iter().zip(1..).map(|(ready, n)| {
         json!({ "addresses": [format!("10.0.0.{n}")], "conditions": { "ready": ready }, "nodeName": "n1",

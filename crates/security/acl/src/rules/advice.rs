@@ -1,4 +1,4 @@
-//! Help for the usual mistakes in rules.
+//! Hints for error messages about common mistakes in ACL rules.
 
 use crate::permission::Resource;
 use syntax::{Member, nearest};
@@ -33,7 +33,7 @@ pub(super) fn field(written: &str, resource: Resource) -> String {
     }
 }
 
-/// The values that `field` can have in a rule for `resource`.
+/// A hint that lists the access levels valid for `field` in a rule for `resource`.
 pub(super) fn levels(field: &str, written: &str, resource: Resource) -> String {
     let list = (resource == Resource::Key).then_some("list");
     let meant = match written.to_ascii_lowercase().replace(['-', '_', ',', ' '], "").as_str() {

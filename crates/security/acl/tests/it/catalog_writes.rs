@@ -163,7 +163,7 @@ struct Row {
     content: String,
 }
 
-/// All rows that readers see, by a key that is unique.
+/// All catalog rows visible to readers, each under a unique key.
 fn rows(store: &Store) -> BTreeMap<String, Row> {
     let mut rows = BTreeMap::new();
     for (owner, name) in owners().iter().flat_map(|owner| ["a", "b", "c"].map(|name| (owner, name))) {
@@ -191,7 +191,7 @@ fn rows(store: &Store) -> BTreeMap<String, Row> {
     rows
 }
 
-/// The state after a write as the leader proposes it; `None` if it is denied.
+/// Authorizes and applies `command` as the leader would. Returns the new state, or `None` if it is denied.
 fn submit(store: &Store, caller: &Caller, mut command: Command) -> Option<Store> {
     registrations::preserve_nodes(store, caller, &mut command);
     needs::check(store, caller, &command).ok()?;
@@ -299,7 +299,7 @@ fn a_batch_cannot_bootstrap_acls() {
     assert!(submit(&populated(), &caller(""), Command::Batch(vec![bootstrap])).is_none());
 }
 
-/// A nested batch is refused when it is applied, and a transaction may fail, so neither frees the ID of `db`.
+/// Nested batches are rejected on apply and transactions may fail, so ACL checks must not assume that either frees `db`'s ID.
 #[test]
 fn a_nested_batch_or_a_transaction_grants_nothing_to_later_commands() {
     let caller = caller("node \"a\" { policy = \"write\" }\nservice \"api\" { policy = \"write\" }");

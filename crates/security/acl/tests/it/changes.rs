@@ -1,4 +1,4 @@
-//! A replica built from change queries equals the listing of the same token.
+//! Tests that replaying change queries yields the same rows as a full listing with the same token.
 
 use crate::support::*;
 use acl::{Caller, Defaults, Level, Resource, changes, reads, resolve};

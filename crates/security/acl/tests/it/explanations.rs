@@ -1,4 +1,4 @@
-//! An explanation names the rule that decides, and a rule that would grant the permission.
+//! Tests that an ACL explanation names the rule that allowed or denied access, and a rule that would grant it.
 
 use crate::support::*;
 use acl::{

@@ -89,7 +89,7 @@ fn names(result: &QueryResult) -> Vec<String> {
     }
 }
 
-/// The sorted names that a caller gets, followed by `…` if the result is marked as filtered; or `denied`.
+/// Runs `query` as `caller`. Returns the sorted names in the result, plus `…` if ACLs filtered it, or else `denied`.
 pub fn seen(store: &Store, caller: &Caller, query: &Query) -> String {
     match reads::run(store, query, &[], caller) {
         Ok((result, _, filtered)) => {

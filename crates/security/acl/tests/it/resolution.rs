@@ -1,4 +1,4 @@
-//! From a token's policies, roles and identities to its permissions.
+//! Tests how a token's policies, roles and identities resolve to permissions.
 
 use crate::support::*;
 use acl::{

@@ -11,7 +11,7 @@ use types::{
     entry::ConfigEntry,
 };
 
-/// `PARTITION/NAMESPACE`. An empty or missing name is `default`.
+/// Parses `PARTITION/NAMESPACE`. An empty or missing name means `default`.
 pub fn at(text: &str) -> Tenancy {
     let (partition, namespace) = text.split_once('/').unwrap_or((text, ""));
     Tenancy::new(partition, namespace)
@@ -76,7 +76,7 @@ fn caller_of(resolved: &Resolved, defaults: Defaults) -> Caller {
     Caller::of(&resolved.token, Arc::new(rights))
 }
 
-/// A token of the tenancy `home`, under the default policy `deny`.
+/// A caller whose token is in the tenancy `home` and has `rules`, under the default policy `deny`.
 pub fn caller_in(home: &str, rules: &str) -> Caller {
     caller_with(home, rules, Defaults::default())
 }
@@ -125,7 +125,7 @@ pub fn namespace(row: Value) -> Command {
     Command::NamespaceSet(Box::new(row))
 }
 
-/// The address defaults to 10.0.0.1.
+/// Builds a catalog registration from JSON. The node address defaults to 10.0.0.1.
 pub fn register(mut request: Value) -> Command {
     request.as_object_mut().unwrap().entry("Address").or_insert("10.0.0.1".into());
     Command::Register(Box::new(api::request::register(&body(request)).unwrap()))

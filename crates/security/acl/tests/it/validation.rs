@@ -25,7 +25,7 @@ fn prepared(write: TokenWrite) -> Result<TokenWrite, String> {
     Ok(*write)
 }
 
-/// An empty `error` means success.
+/// Asserts that validating `command` fails with a message containing `error`, or succeeds if `error` is empty.
 #[track_caller]
 fn assert_outcome(mut command: AclCommand, error: &str) {
     let found = prepare(&mut command, NOW_MS).err().map(|e| e.to_string()).unwrap_or_default();

@@ -54,7 +54,7 @@ pub enum AwsLoginError {
     /// STS returned this ARN, which is neither a user nor a role.
     #[error("the AWS credentials belong to neither a user nor a role: {0:?}")]
     UnknownPrincipal(String),
-    /// There are no credentials, or a request failed.
+    /// No AWS credentials were found, or a request to AWS failed.
     #[error(transparent)]
     Aws(#[from] AwsError),
 }

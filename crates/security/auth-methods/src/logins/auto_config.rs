@@ -45,7 +45,7 @@ pub enum AuthorizerError {
 }
 
 impl AutoConfigAuthorizer {
-    /// `config` has the shape of a `jwt` auth method's `Config`.
+    /// Validates the authorizer's settings. `config` has the shape of a `jwt` auth method's `Config`.
     ///
     /// # Errors
     /// Names the invalid setting.

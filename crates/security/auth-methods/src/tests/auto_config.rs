@@ -1,4 +1,4 @@
-//! Intro tokens and the tokens of nodes.
+//! Tests `auto_config`: verifying intro tokens and issuing agent tokens.
 
 use super::support::{NOW, Server, Signer};
 use crate::AutoConfigAuthorizer;

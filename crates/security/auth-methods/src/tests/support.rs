@@ -199,12 +199,12 @@ impl Server {
         self.logins.handle(&self.stored, &token, request).await.map_err(|e| e.to_string())
     }
 
-    /// Stores a method.
+    /// Stores an auth method of type `kind`.
     pub async fn method(&self, kind: &str, config: &Value) -> Result<(), String> {
         self.ask(LoginRequest::SetMethod(Box::new(method(kind, config)))).await.map(|_| ())
     }
 
-    /// Stores a rule of the method `m`.
+    /// Stores a binding rule for the auth method `m`.
     pub async fn rule(&self, selector: &str, kind: &str, name: &str) -> Result<(), String> {
         let rule = BindingRule {
             id: format!("{kind} {name}").into(),

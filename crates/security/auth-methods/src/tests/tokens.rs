@@ -1,4 +1,4 @@
-//! Signatures and claims.
+//! Tests JWT signature verification and claim validation.
 
 use super::support::{NOW, Signer, pem};
 use crate::jwt::{Expected, Token};

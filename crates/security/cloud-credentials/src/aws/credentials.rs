@@ -31,13 +31,13 @@ pub struct AwsSource {
     pub session_token: String,
     /// The region of STS.
     pub region: String,
-    /// Replaces the URL of STS.
+    /// A custom STS endpoint URL.
     pub sts_endpoint: String,
     /// A role to assume.
     pub role_arn: String,
     /// The session name for the assumed role.
     pub role_session_name: String,
-    /// Assumes the role with this web identity token instead of other credentials.
+    /// The path of a web identity token with which to assume `role_arn`, instead of using other credentials.
     pub web_identity_token_file: String,
 }
 

@@ -59,7 +59,7 @@ const OTHERS: &[Partition] = &[
     },
 ];
 
-/// `None` if the name does not have the form of a region.
+/// The AWS partition of `region`; `None` if the name does not have the form of a region.
 fn partition(region: &str) -> Option<&'static Partition> {
     let is_word = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase());
     let (rest, _) = region.rsplit_once('-').filter(|(_, number)| number.parse::<u8>().is_ok())?;
@@ -97,7 +97,7 @@ pub fn iam(region: &str) -> Endpoint {
     Endpoint { url: format!("https://{iam_host}.{domain}/"), region: (*iam_region).to_owned() }
 }
 
-/// Whether `host` is an endpoint of one of `services`. Customers control other names in the same domains, such as S3 buckets.
+/// Whether `host` is an AWS endpoint of one of `services`. The domain alone proves nothing: it also has customers' S3 buckets.
 pub fn is_service_host(host: &str, services: &[&str]) -> bool {
     let Some((_, rest)) = host.split_once('.').filter(|(service, _)| services.contains(service)) else {
         return false;

@@ -18,7 +18,7 @@ pub enum AwsError {
     /// The selected profile gave no credentials.
     #[error("AWS profile {name:?}: {error}")]
     Profile {
-        /// The profile.
+        /// The profile's name.
         name: String,
         /// The underlying error.
         error: Box<Self>,
@@ -39,7 +39,7 @@ pub enum AwsError {
     #[error("credential_process must print JSON with Version 1, AccessKeyId and SecretAccessKey")]
     ProcessOutput,
 
-    /// The chain of roles exceeds this limit.
+    /// The chain of assumed roles is longer than the given limit.
     #[error("source_profile forms a loop or a chain of more than {0} roles")]
     RoleChainTooLong(usize),
     /// `credential_source` has this unknown value.
@@ -48,7 +48,7 @@ pub enum AwsError {
     /// A role profile must set exactly one of `source_profile` and `credential_source`.
     #[error("role_arn needs either source_profile or credential_source")]
     AmbiguousRoleSource,
-    /// The source of this role provides no credentials.
+    /// No source credentials were found with which to assume the given role.
     #[error("the source of role {0} has no credentials")]
     EmptyRoleSource(String),
     /// This web identity token file cannot be read.
@@ -96,7 +96,7 @@ pub enum AwsError {
     /// The region cannot be part of a host name.
     #[error("the AWS region may contain only letters, digits and dashes")]
     InvalidRegion,
-    /// An endpoint from the environment or the region is not a URL.
+    /// An endpoint taken from the environment or derived from the region is not a valid URL.
     #[error("invalid AWS endpoint {url:?}: {error}")]
     InvalidEndpoint {
         /// The endpoint.
@@ -107,7 +107,7 @@ pub enum AwsError {
     /// The endpoint that the caller gave is not a URL.
     #[error("invalid AWS endpoint: {0}")]
     InvalidCustomEndpoint(url::ParseError),
-    /// The URL or a header is not valid in HTTP.
+    /// The request cannot be signed, because its URL or a header is invalid.
     #[error("cannot sign the AWS request: {0}")]
     Sign(Box<dyn std::error::Error + Send + Sync>),
     /// A request got no complete response.

@@ -27,12 +27,12 @@ pub struct Machine<'a> {
     pub fetch: &'a dyn Fetch,
     /// The HTTP client for the local metadata services. It bypasses proxies, which would see the credentials.
     pub near: &'a dyn Fetch,
-    /// Unix milliseconds.
+    /// The current time, in Unix milliseconds.
     pub now_ms: i64,
 }
 
 impl<'a> Machine<'a> {
-    /// The environment and files of this process.
+    /// A `Machine` backed by this process's environment and file system.
     pub fn of_process(fetch: &'a dyn Fetch, near: &'a dyn Fetch, unix_ms: u64) -> Self {
         Self {
             variable: &platform::process::variable,
@@ -150,7 +150,7 @@ impl<'a> Machine<'a> {
         Ok((format!("{host}/latest/meta-data"), token))
     }
 
-    /// A service's URL, unless `variable` or `AWS_ENDPOINT_URL` overrides it.
+    /// A service's endpoint URL: the environment variable `variable`, else `AWS_ENDPOINT_URL`, else `default`.
     pub(super) fn endpoint(&self, variable: &str, default: &str) -> Result<Url, AwsError> {
         let url = self.first_set(&[variable, "AWS_ENDPOINT_URL"]).unwrap_or_else(|| default.to_owned());
         Url::parse(&url).map_err(|error| AwsError::InvalidEndpoint { url, error })

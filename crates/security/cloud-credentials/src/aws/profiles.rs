@@ -18,12 +18,12 @@ impl Section {
     }
 }
 
-/// Sections of both files, by kind and name.
+/// The sections of the AWS config and credentials files, by section kind and name.
 #[derive(Default)]
 pub(super) struct Profiles(BTreeMap<(String, String), Section>);
 
 impl Profiles {
-    /// Merges the files; the credentials file takes precedence.
+    /// Parses and merges the AWS config and credentials files. The credentials file takes precedence.
     pub(super) fn parse(config: &str, credentials: &str) -> Self {
         let mut all = Self::default();
         all.add(config, |header| match header {

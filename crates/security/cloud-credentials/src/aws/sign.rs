@@ -32,7 +32,7 @@ pub struct Scope<'a> {
     pub region: &'a str,
     /// The service name, such as `sts` or `iam`.
     pub service: &'a str,
-    /// Unix milliseconds.
+    /// The signing time, in Unix milliseconds.
     pub unix_ms: i64,
 }
 
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(targets.try_iter().collect::<Vec<_>>(), ["after"]);
     }
 
-    /// `post-x-www-form-urlencoded` of the test suite that AWS publishes for this signature.
+    /// Uses the case `post-x-www-form-urlencoded` from AWS's Signature Version 4 test suite.
     #[test]
     fn signs_as_aws_does() {
         let keys = Keys {

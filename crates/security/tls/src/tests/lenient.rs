@@ -74,7 +74,7 @@ fn reissue(der: &[u8], key: Option<&[u8]>, extensions: bool, sign: impl Fn(&[u8]
     let (_, cert) = X509Certificate::from_der(der).unwrap();
     let (tbs, spki) = (cert.tbs_certificate.as_ref(), cert.public_key().raw);
     let at = tbs.windows(spki.len()).position(|w| w == spki).unwrap();
-    // The version follows the sequence header.
+    // Find the DER-encoded X.509 version field, which follows the TBSCertificate's sequence header.
     let version = tbs.windows(5).position(|w| w == [0xa0, 3, 2, 1, 2]).unwrap();
     let from = if extensions { version } else { version + 5 };
     let rest = if extensions { &tbs[at + spki.len()..] } else { &[] };

@@ -1,4 +1,4 @@
-//! Bounds on the time and memory of a comparison.
+//! Limits the time and memory spent comparing service calls before and after a config change.
 
 use crate::report::{Call, Outcome};
 use std::cell::Cell;

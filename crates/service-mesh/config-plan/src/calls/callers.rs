@@ -35,13 +35,13 @@ impl fmt::Display for Upstream {
 /// How a service calls an upstream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CallMode {
-    /// Through the discovery chain.
+    /// The caller's proxy routes the call through the upstream's discovery chain.
     Routed,
     /// Through the discovery chain, without routers and splitters.
     Tcp,
     /// Through a transparent proxy and the discovery chain, if intentions allow the upstream.
     Transparent,
-    /// Without a proxy.
+    /// The caller is Connect-native and dials without a proxy.
     Native,
 }
 

@@ -23,7 +23,7 @@ use types::{
 #[derive(PartialEq)]
 struct Destination<'a> {
     entry: &'a ConfigEntry,
-    /// The local sources, with sameness groups expanded.
+    /// The intention sources in the local cluster, with sameness groups expanded.
     sources: BTreeMap<ServiceId, IntentionSource>,
 }
 
@@ -45,7 +45,7 @@ enum Lookup<'a> {
 pub(super) struct Verdict<'a> {
     pub(super) access: Access,
     jwt: Option<&'a IntentionJwt>,
-    /// The permissions that may match, and whether a request that matches none is allowed.
+    /// The L7 permissions that may match the request, and whether it is allowed if none does.
     open: (Vec<&'a IntentionPermission>, bool),
 }
 
@@ -66,7 +66,7 @@ impl From<bool> for Verdict<'_> {
 pub(super) struct Received<'a> {
     pub(super) is_http: bool,
     pub(super) method: &'a str,
-    /// `None` after a rewrite whose result is not known.
+    /// The request paths as the destination receives them. `None` after a rewrite whose result cannot be predicted.
     pub(super) paths: Option<&'a Paths>,
 }
 
@@ -151,7 +151,7 @@ impl<'a> Intentions<'a> {
         }
     }
 
-    /// The permissions that apply between two services.
+    /// The L7 permissions of the intention that applies from `source` to `destination`.
     pub(super) fn permissions(&self, source: &ServiceId, destination: &ServiceId) -> &[IntentionPermission] {
         if let Lookup::Found(intention) = self.find(source, destination) {
             &intention.source.permissions

@@ -15,7 +15,7 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Str, entry::RouteCaller};
 
-/// The rules of a caller before or after the change.
+/// A caller's routing rules, either before or after the proposed config change.
 #[derive(Clone, Copy)]
 pub(super) struct Side<'a> {
     pub(super) version: &'a Version<'a>,
@@ -213,7 +213,7 @@ fn describe_instances(caller: &RouteCaller) -> String {
     Vec::from_iter(caller.meta.iter().map(|(key, value)| format!("{key}={value}")).chain(subset)).join(", ")
 }
 
-/// The paths after the rule's rewrite, if they are known.
+/// Applies the routing rule's path rewrite to the `sent` paths; `None` if the result cannot be predicted.
 fn received_paths(rule: &Rule, sent: &Paths) -> Option<Paths> {
     match rule.prefix_rewrite.as_str() {
         _ if rule.has_regex_rewrite => None,

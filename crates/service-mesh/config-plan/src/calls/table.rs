@@ -50,7 +50,7 @@ pub(super) struct End {
 pub(super) enum Receiver {
     /// A mesh service, protected by its intentions.
     Service { id: ServiceId, is_http: bool, exported_to: Vec<Str> },
-    /// A peer, a backend outside the mesh, or the caller's own proxy.
+    /// The request ends at a peer, a backend outside the mesh, or the caller's own proxy.
     Other(Access),
 }
 

@@ -1,4 +1,4 @@
-//! Unknown keys, and values of the wrong type.
+//! Reports unknown keys and values of the wrong type in config entry files.
 
 use super::{Document, UnknownKey, Value, fields_of, join, kind_hint, kind_member, members};
 use serde_json::Value as Json;
@@ -102,7 +102,7 @@ impl UnknownKey<'_> {
     }
 }
 
-/// The path of the outermost record that has the key.
+/// Searches the schema for a field named `key`, and returns the path of the outermost record that has it.
 fn path_of_key(fields: &[Field], key: &str) -> Option<String> {
     let mut pending = VecDeque::from([(String::new(), fields)]);
     while let Some((path, fields)) = pending.pop_front() {

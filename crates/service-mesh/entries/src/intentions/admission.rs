@@ -19,7 +19,7 @@ const JWT_CONDITIONS_MAX: usize = 64;
 /// Maximum combined length of a claim's path and value, in bytes.
 const JWT_CLAIM_MAX: usize = 1024;
 
-/// The enforced and the dry-run sources, each with the key under which they were written.
+/// The enforced and the dry-run intention sources, each with the field name under which the user wrote them.
 pub(crate) fn source_lists(body: &ServiceIntentions) -> [(&'static str, &[IntentionSource]); 2] {
     let dry_run = if body.dry_run { "Sources" } else { "DryRunSources" };
     [("Sources", &body.sources), (dry_run, &body.dry_run_sources)]

@@ -1,4 +1,4 @@
-//! The addresses, ports and hosts in a permission.
+//! The address, port and host conditions of an intention's permissions.
 
 use crate::refusal::{Checked, ensure, quote};
 use ipnet::IpNet;

@@ -14,9 +14,9 @@ use types::entry::{JwtProvider, RemoteKeySet, TrustedCa};
 use url::{Host, Url};
 use x509_parser::pem::Pem;
 
-/// Where the keys of a provider come from.
+/// The source of a JWT provider's key set (JWKS).
 pub enum KeySet<'a> {
-    /// A JSON document.
+    /// A JWKS document given inline in the config entry.
     Inline(String),
     /// A file on the proxy's host.
     File(&'a str),
@@ -63,7 +63,7 @@ fn inline(encoded: &str) -> Result<String, Refusal> {
         .map_err(|e| format!("JSONWebKeySet.Local.JWKS is not base64-encoded JSON: {e}"))?;
     let usable = match document.get("keys") {
         Some(keys) => keys.as_array().is_some_and(|keys| keys.iter().any(is_usable)),
-        // Envoy also reads a map from key IDs to certificates.
+        // Besides a JWKS, Envoy accepts a map from key IDs to PEM certificates.
         None => document.as_object().is_some_and(|map| {
             let is_pem = |value: &Json| value.as_str().is_some_and(|pem| is_bundle(pem.as_bytes()));
             !map.is_empty() && map.values().all(is_pem)
@@ -80,7 +80,7 @@ fn is_usable(key: &Json) -> bool {
     let text = |name: &str| key[name].as_str().unwrap_or_default();
     let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name).trim_end_matches('=')).unwrap_or_default();
     let number = |name: &str| bytes(name).into_iter().skip_while(|b| *b == 0).collect::<Vec<_>>();
-    // The uncompressed SEC 1 encoding, with coordinates of `size` bytes.
+    // Builds the EC point in uncompressed SEC 1 encoding, with coordinates of `size` bytes.
     let point = |size: usize| {
         let padded = |n: Vec<u8>| [vec![0; size.saturating_sub(n.len())], n].concat();
         [vec![4], padded(number("x")), padded(number("y"))].concat()

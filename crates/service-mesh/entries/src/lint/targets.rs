@@ -7,7 +7,7 @@ use types::{
     entry::{ConfigEntry, EntryBody, LinkField, RouteDestination, ServiceLink},
 };
 
-/// Instances of a service in the local datacenter.
+/// A service or subset in the local datacenter to which a config entry sends traffic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Target {
     /// Partition and namespace.

@@ -1,4 +1,4 @@
-//! Escape hatches: settings whose JSON replaces a generated message.
+//! Escape hatches: proxy settings whose raw Envoy JSON replaces generated configuration.
 
 use crate::refusal::Refusal;
 use serde_json::{Value as Json, json};
@@ -13,15 +13,15 @@ const LISTENER_TYPE: &str = "envoy.config.listener.v3.Listener";
 pub struct EscapeHatch(&'static str, &'static str);
 
 impl EscapeHatch {
-    /// The cluster of an upstream.
+    /// The escape hatch that replaces an upstream's cluster.
     pub const CLUSTER: Self = Self("envoy_cluster_json", CLUSTER_TYPE);
-    /// The listener of an upstream.
+    /// The escape hatch that replaces an upstream's listener.
     pub const LISTENER: Self = Self("envoy_listener_json", LISTENER_TYPE);
-    /// The cluster of the local application.
+    /// The escape hatch that replaces the local application's cluster.
     pub const LOCAL_CLUSTER: Self = Self("envoy_local_cluster_json", CLUSTER_TYPE);
-    /// The inbound listener.
+    /// The escape hatch that replaces the public listener.
     pub const PUBLIC_LISTENER: Self = Self("envoy_public_listener_json", LISTENER_TYPE);
-    /// Tracing of HTTP listeners.
+    /// The escape hatch that sets the tracing configuration of HTTP listeners.
     pub const TRACING: Self = Self(
         "envoy_listener_tracing_json",
         "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager.Tracing",

@@ -137,7 +137,7 @@ pub fn read_fault_extension(extension: &EnvoyExtension) -> Result<(Fault, bool),
     Ok((fault, outbound))
 }
 
-/// Checks the status of a response that the proxy sends.
+/// Validates the HTTP status of a response that the proxy generates itself.
 pub(crate) fn status(field: &str, status: u32) -> Checked {
     require((200..=599).contains(&status), format_args!("{field} must be between 200 and 599, not {status}"))
 }

@@ -1,4 +1,4 @@
-//! `Tracing` of proxy-defaults.
+//! Validates the `Tracing` block of a `proxy-defaults` entry.
 
 use super::require;
 use crate::refusal::Refusal;

@@ -104,7 +104,7 @@ fn check_splits(name: &str, splits: &[Split]) -> Checked {
             format!("split weight must be between 0 and 100, not {}", six_decimals(s.weight.0))
         })?;
         let service = if s.service.is_empty() { name } else { s.service.as_str() };
-        // Splits to one destination may differ in their headers, as in an A/B test.
+        // Splits to the same destination are not duplicates if their header modifiers differ, as in an A/B test.
         let headers = [&s.request_headers, &s.response_headers]
             .map(|h| h.as_ref().map(|h| (&h.add, &h.set, &h.remove)));
         ensure(seen.insert((service, &s.service_subset, &s.namespace, &s.partition, headers)), || {

@@ -104,7 +104,7 @@ fn check_count(key: &str, count: i64) -> Checked {
     ensure((0..=COUNT_MAX).contains(&count), || format!("{key} must be between 0 and {COUNT_MAX}"))
 }
 
-/// Zero selects the default.
+/// Checks that a JWKS duration is in range. Zero is allowed, and selects the default.
 fn check_duration(key: &str, Nanos(ns): Nanos) -> Checked {
     ensure(ns == 0 || (1_000_000..=JWKS_DURATION_HOURS_MAX * 3_600_000_000_000).contains(&ns), || {
         format!("{key} must be between 1ms and {JWKS_DURATION_HOURS_MAX}h")
@@ -146,7 +146,7 @@ fn check_remote(remote: &RemoteKeySet) -> Checked {
     remote.cluster.as_ref().map_or(Ok(()), check_cluster)
 }
 
-/// An absolute URI or an absolute path.
+/// Whether `uri` is an absolute URI or an absolute path.
 fn is_request_uri(uri: &str) -> bool {
     let scheme = uri.split_once(':').map(|(s, _)| s).filter(|s| {
         s.starts_with(|c: char| c.is_ascii_alphabetic())

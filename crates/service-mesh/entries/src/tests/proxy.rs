@@ -1,4 +1,4 @@
-//! Values that Envoy would reject.
+//! Tests the validation of config entry values that Envoy would reject.
 
 use super::*;
 

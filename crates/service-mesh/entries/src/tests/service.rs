@@ -1,4 +1,4 @@
-//! Defaults of services and proxies, and the mesh as a whole.
+//! Tests `service-defaults`, `proxy-defaults` and mesh-wide config entries.
 
 use super::*;
 

@@ -19,7 +19,7 @@ pub struct AgentSelf {
 /// A subset of a service-resolver.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Subset {
-    /// Filter expression; empty = all.
+    /// The subset's filter expression. Empty selects all instances.
     pub filter: String,
     /// Whether instances with a warning status are also excluded.
     pub only_passing: bool,
@@ -37,7 +37,7 @@ pub struct Resolver {
 /// Instances of one service, or one of its subsets.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct InstancesOf {
-    /// Service.
+    /// The service name.
     pub service: String,
     /// The subset's name and definition; `None` for all instances.
     pub subset: Option<(String, Subset)>,
@@ -46,19 +46,19 @@ pub struct InstancesOf {
 /// A query that the gateway watches.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Read {
-    /// Trust domain.
+    /// Reads the CA roots, for the trust domain.
     Roots,
     /// Servers of the local datacenter.
     Servers,
-    /// Gateways of all datacenters.
+    /// Reads the mesh gateways of all federated datacenters.
     Federation,
-    /// Names of services.
+    /// Lists the service names in the catalog.
     Services,
-    /// Service-resolvers.
+    /// Lists the `service-resolver` config entries.
     Resolvers,
-    /// Endpoints of a service.
+    /// Reads the endpoints of a service or subset.
     Endpoints(InstancesOf),
-    /// Cluster peering.
+    /// Reads a part of the cluster peering state.
     Peer(PeerRead),
 }
 
@@ -76,7 +76,7 @@ pub enum Update {
     Agent(AgentSelf),
     /// The trust domain; `None` until the CA has a root.
     TrustDomain(Option<String>),
-    /// Servers.
+    /// The servers of the local datacenter.
     Servers(Vec<Server>),
     /// Gateways by datacenter.
     Federation(BTreeMap<String, Vec<RemoteGateway>>),
@@ -84,9 +84,9 @@ pub enum Update {
     Services(BTreeSet<String>),
     /// Resolvers by service.
     Resolvers(BTreeMap<String, Resolver>),
-    /// Healthy endpoints.
+    /// The healthy endpoints of a service or subset.
     Endpoints(InstancesOf, Vec<HostPort>),
-    /// Cluster peering.
+    /// A cluster peering query and its response.
     Peer(PeerRead, PeerResponse),
     /// The agent returned an error for this query.
     Refused(Read),

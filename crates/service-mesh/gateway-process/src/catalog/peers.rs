@@ -38,19 +38,19 @@ impl PeerRead {
 /// The response to a [`PeerRead`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerResponse {
-    /// `PeerThroughMeshGateways`.
+    /// The `PeerThroughMeshGateways` setting of the `mesh` config entry.
     Mesh(bool),
     /// Active peerings by name. Dialed peerings include the peer's server name and addresses.
     Peerings(BTreeMap<String, Option<(String, Vec<HostPort>)>>),
-    /// The peers of each exported service.
+    /// The peers to which each service is exported, by service name.
     Exports(BTreeMap<String, BTreeSet<String>>),
-    /// Addresses.
+    /// The gRPC TLS addresses of the local servers.
     Servers(Vec<HostPort>),
     /// The target that the discovery chain resolves to.
     Chain(Target),
-    /// Service names.
+    /// The names of the mesh services imported from a peer.
     Imports(BTreeSet<String>),
-    /// Healthy addresses, by SNI.
+    /// The healthy addresses of an imported service, by SNI.
     Import(BTreeMap<String, Vec<HostPort>>),
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use proptest::prelude::*;
 use std::sync::Arc;
 
-/// The first flight of a real client.
+/// The ClientHello that a rustls client sends, with `name` as its SNI.
 fn hello(name: Option<&str>) -> Vec<u8> {
     let roots = rustls::RootCertStore::empty();
     let mut config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();

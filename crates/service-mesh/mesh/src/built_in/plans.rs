@@ -70,7 +70,7 @@ impl Plans {
         out
     }
 
-    /// Whether an escape hatch closes the public listener.
+    /// Whether the public listener fails closed because of an escape hatch that the built-in proxy does not support.
     pub(crate) fn closes_inbound(&self) -> bool {
         self.inbound.is_some()
     }
@@ -120,7 +120,7 @@ impl Plans {
         self.closed.insert(name.into(), setting.into());
     }
 
-    /// Whether a cluster was closed. Its endpoints are not sent.
+    /// Whether a cluster fails closed because of an unsupported setting. The endpoints of such a cluster are not sent.
     pub(crate) fn is_closed(&self, cluster: &str) -> bool {
         self.closed.contains_key(cluster)
     }

@@ -62,7 +62,7 @@ fn open(resources: &Resources) -> String {
     Vec::from_iter(resources.of_kind(Kind::Listener).filter_map(|(name, _)| name.split(':').next())).join(" ")
 }
 
-/// The first label of each cluster without endpoints.
+/// The clusters that have no endpoints, each shown as the first DNS label of its name.
 fn empty_clusters(resources: &Resources) -> String {
     let each = resources.decoded_plans().filter_map(|plan| match plan {
         Resource::Cluster(c) if c.discovery == Discovery::Empty => Some(c.name.split('.').next()?.to_owned()),
@@ -246,7 +246,7 @@ fn dual_stack(kind: ProxyKind, entries: &[Json], sidecars: &[Registered<'_>]) ->
     world.configure("connect-proxy", proxy).resources.unwrap()
 }
 
-/// The addresses of each chain of the outbound listener.
+/// The destination addresses that each filter chain of the outbound listener matches.
 fn dialed(resources: &Resources) -> Vec<String> {
     let listener = listeners(resources).into_iter().find(|l| l.name.starts_with("outbound")).unwrap();
     let shown = |chain: &Chain| {

@@ -40,7 +40,7 @@ impl Upstreams<'_> {
         first.map_or(self.clusters.agent.default_allow, intentions::Intention::allows_connection)
     }
 
-    /// The policy of a destination; empty until its entries are known.
+    /// The traffic policy of an external destination; empty until its config entries have been fetched.
     pub(super) fn policy(&self, service: &Str) -> DestinationPolicy {
         let tenancy = self.clusters.tenancy;
         let query = Query::Chain { tenancy: tenancy.clone(), service: ServiceName::from(service.clone()) };
@@ -50,7 +50,7 @@ impl Upstreams<'_> {
         effective_policy(view.proxy_defaults(), view.resolver(service), "")
     }
 
-    /// Adds the cluster of one address, without TLS, and returns its name. The proxy resolves a host name itself.
+    /// Adds a plaintext cluster for one address of an external destination, and returns its name. The proxy resolves host names.
     pub(super) fn add_direct_destination(
         &self,
         out: &mut Resources,
@@ -69,7 +69,7 @@ impl Upstreams<'_> {
     }
 }
 
-/// The route of a host that intentions deny.
+/// A route that responds with 403, for hosts that intentions deny.
 pub(super) fn forbidden() -> Route {
     Route { action: Action::Respond(403, "RBAC: access denied".into()), ..Route::default() }
 }

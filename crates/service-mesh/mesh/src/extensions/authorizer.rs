@@ -133,7 +133,7 @@ fn patterns(of: &Settings, key: &str) -> Result<Json, String> {
     Ok(json!({ "patterns": of.list(key).iter().map(one).collect::<Result<Json, String>>()? }))
 }
 
-/// Envoy rejects a prefix without its leading slash.
+/// The authorizer's `PathPrefix`, with the leading slash that Envoy requires.
 fn path_prefix(service: &Settings) -> Option<String> {
     let path = service.text("PathPrefix");
     (!path.is_empty()).then(|| format!("/{}", path.strip_prefix('/').unwrap_or(path)))
@@ -143,7 +143,7 @@ fn stat_prefix(config: &Settings) -> &str {
     Some(config.text("StatPrefix")).filter(|prefix| !prefix.is_empty()).unwrap_or("response")
 }
 
-/// An authorizer for the built-in proxy.
+/// An `ext-authz` extension, translated for the built-in proxy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Planned {
     authorizer: Authorizer,

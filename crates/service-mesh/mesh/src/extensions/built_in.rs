@@ -29,7 +29,7 @@ impl Extensions {
         }
     }
 
-    /// The clusters of the authorizers on the proxy's host.
+    /// The clusters for the `ext-authz` services that run on the proxy's own host.
     pub(crate) fn authorizer_clusters(&self) -> Vec<Cluster> {
         let each = self.list.iter().filter_map(|extension| match &extension.effect {
             Ok(Change::Authorize(_, Some(planned), _)) => planned.cluster.clone(),

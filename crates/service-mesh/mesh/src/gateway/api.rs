@@ -121,7 +121,7 @@ pub(crate) fn api_gateway(
     Some(out)
 }
 
-/// The listeners of the entry that share a port.
+/// The listeners of an `api-gateway` config entry that share a port.
 struct Port<'a> {
     /// The listener whose settings apply: the first with TLS, or else the first.
     listener: &'a ApiGatewayListener,
@@ -161,7 +161,7 @@ struct Gateway<'a> {
     logs: Option<&'a AccessLogs>,
 }
 
-/// A certificate that has been added as a secret.
+/// A gateway certificate that has been added to the proxy's resources as an SDS secret.
 struct Added<'a> {
     name: Str,
     /// The certificate's PEM; `None` for a file-system certificate.
@@ -204,7 +204,7 @@ impl Gateway<'_> {
         Ok(Added { name: name.into(), pem: (kind == INLINE).then_some(&certificate.certificate) })
     }
 
-    /// Redirects plaintext requests to a listener.
+    /// Builds the filter chains that redirect plaintext HTTP requests to the TLS `listener`.
     fn redirect(&self, listener: &ApiGatewayListener) -> Chains {
         let name = format!("ingress_redirect_{}", listener.tls.redirect_from);
         let port = listener.port.try_into().ok().filter(|port| *port != 443);

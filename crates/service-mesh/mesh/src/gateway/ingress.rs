@@ -178,7 +178,7 @@ impl Gateway<'_> {
                 let overrides = Overrides { protocol: listener.protocol.clone(), ..Overrides::default() };
                 match self.clusters.chain(&owner, &name, &Str::default(), &overrides) {
                     Some(Ok(chain)) => {
-                        // The wildcard covers only the services with the listener's protocol.
+                        // A wildcard service (`*`) exposes only the services whose protocol matches the listener's.
                         if service.name == "*" && !chain.customized.is_empty() {
                             continue;
                         }

@@ -156,7 +156,7 @@ fn keepalive(settings: &Settings) -> Option<Keepalive> {
     })
 }
 
-/// Connections for these server names go to this cluster.
+/// A route that sends connections whose SNI matches `pattern` to `cluster`.
 struct SniRoute {
     pattern: String,
     cluster: String,
@@ -191,7 +191,7 @@ impl Gateway<'_> {
         self.dialing.add(out, self.cluster(name, remote), Style::Plain, Some(found));
     }
 
-    /// Adds the gateways of other datacenters: for their services and, if servers are exposed, for their servers.
+    /// Adds routes to the mesh gateways of other datacenters, for service traffic and, if servers are exposed, for server traffic.
     fn to_datacenters(
         &self,
         out: &mut Resources,
@@ -271,7 +271,7 @@ impl Gateway<'_> {
         Some(())
     }
 
-    /// Adds a service of this datacenter with its subsets and named ports, if it has instances in the mesh.
+    /// Adds clusters for a local service, its subsets and its named ports, if the service has mesh instances.
     fn add_service(
         &self,
         out: &mut Resources,

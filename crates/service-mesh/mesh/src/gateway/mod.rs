@@ -46,7 +46,7 @@ impl Dialing {
         Self { resolve: Resolve { background: true, ..self.resolve }, ..self }
     }
 
-    /// Adds a cluster with its endpoints, which are `None` while they are not known.
+    /// Adds a cluster and its endpoints. `found` is `None` until the endpoints have been fetched.
     fn add(self, out: &mut Resources, mut cluster: Cluster, style: Style, found: Option<Vec<Endpoint>>) {
         cluster.connect_timeout.get_or_insert(self.connect_timeout);
         endpoints::add(out, cluster, style, found, self.resolve);

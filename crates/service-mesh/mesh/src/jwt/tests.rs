@@ -33,7 +33,7 @@ fn plan(entries: &[Json], dry_runs: usize) -> Jwt {
     *plan
 }
 
-/// `!` marks a group that rejects invalid tokens.
+/// Formats the JWT provider groups as text. `!` marks a group that rejects invalid tokens.
 fn groups(plan: &Jwt) -> String {
     let text = |group: &ProviderGroup| group.providers.concat() + if group.reject { "!" } else { "" };
     Vec::from_iter(plan.groups.iter().map(text)).join(" ")

@@ -77,7 +77,7 @@ fn web(world: &World, more: Json) -> Resources {
     world.proxy("connect-proxy", proxy)
 }
 
-/// `web` is exported to `alpha`, and has these sources.
+/// A test cluster that exports `web` to the peer `alpha`, with `sources` as the intentions of `web`.
 fn exporting(protocol: &str, sources: Json) -> World {
     let mut world = World::new();
     world.export("web", &["alpha"]);

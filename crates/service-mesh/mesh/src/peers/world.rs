@@ -29,7 +29,7 @@ pub(crate) struct World {
     pub(crate) peerings: Vec<Peering>,
     pub(crate) exports: Vec<Export>,
     pub(crate) entries: Vec<Arc<ConfigEntry>>,
-    /// The services that have a virtual address, `240.0.0.1` for the first.
+    /// The services that have a virtual IP, assigned in order from `240.0.0.1`.
     pub(crate) virtual_services: Vec<&'static str>,
     pub(crate) rows: Vec<CheckServiceNode>,
 }

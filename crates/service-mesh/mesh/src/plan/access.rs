@@ -37,7 +37,7 @@ pub(crate) struct Chain<'a> {
     pub(crate) trusted_hops: u32,
 }
 
-/// The name and issuer of each usable JWT provider, by folded name.
+/// The name and issuer of each usable JWT provider, keyed by case-folded name.
 pub(crate) type Issuers = BTreeMap<Str, (Str, Str)>;
 
 /// Builds the access plan for a filter chain of a service in `tenancy`. The intentions must be sorted by precedence.
@@ -174,7 +174,7 @@ impl Planner<'_> {
         Some(Source::Unidentified(self.gateways(trust_domain), known.collect()))
     }
 
-    /// A source whose conditions cannot be evaluated is denied.
+    /// Translates an intention into an access decision. Denies the source if the intention's conditions cannot be evaluated.
     fn decision(&self, intention: &Intention<'_>) -> Decision {
         let can_evaluate =
             (self.chain.http || !intention.needs_http()) && entries::has_valid_regexes(intention.source);
@@ -187,7 +187,7 @@ impl Planner<'_> {
         }
     }
 
-    /// The conditions of a permission, apart from its own JWT.
+    /// The condition under which an intention's permission matches, leaving out the permission's JWT requirement.
     fn matches(&self, permission: &IntentionPermission) -> Condition {
         let allow = permission.action == "allow";
         let mut all = self.conditions(&permission.conditions, permission.http.as_ref(), allow);
@@ -282,7 +282,7 @@ fn readable_client(hops: u32) -> Condition {
     Condition::Any(vec![!header(None), header(Some(Text::Regex(regex.into())))])
 }
 
-/// Holds if the request has a verified token from one of the providers, with all claims.
+/// A condition that requires a verified JWT from one of the providers in `jwt`, with all claims listed for that provider.
 pub(crate) fn token(issuers: &Issuers, jwt: &IntentionJwt) -> Condition {
     let each = jwt.providers.iter().filter_map(|wanted| {
         let (provider, issuer) = issuers.get(&fold(&wanted.name))?;

@@ -38,7 +38,7 @@ fn positive(n: u32) -> Option<u32> {
     (n > 0).then_some(n)
 }
 
-/// A setting as a 32-bit count; a negative one is ignored.
+/// Reads a proxy setting, clamped to `u32`; `None` if it is missing or negative.
 pub(crate) fn count(settings: &Settings, key: &str) -> Option<u32> {
     settings.number(key).filter(|n| *n >= 0).map(clamped)
 }
@@ -57,7 +57,7 @@ pub(crate) fn upstream_protocol(protocol: &str) -> UpstreamProtocol {
     if matches!(protocol, "http2" | "grpc") { UpstreamProtocol::Http2 } else { UpstreamProtocol::Http1 }
 }
 
-/// A cluster without its endpoints and TLS. `own` are the caller's settings for this upstream.
+/// Builds a cluster from a destination policy, without endpoints or TLS. `own` is the caller's config for this upstream.
 pub(crate) fn of_policy(name: &str, policy: &DestinationPolicy, protocol: &str, own: &Settings) -> Cluster {
     let (limits, version) = (policy.limits.clone().unwrap_or_default(), upstream_protocol(protocol));
     let pool = HttpPool {
@@ -98,7 +98,7 @@ pub(crate) fn of_target(
     own: &Settings,
 ) -> Cluster {
     let mut plan = of_policy(name, &target.policy, &chain.protocol, own);
-    // The chain's timeouts include the caller's override.
+    // Use the discovery chain's connect timeouts, which already reflect the caller's upstream override.
     let ns =
         if plan.connect_timeout.is_some() { target.connect_timeout_ns } else { resolver.connect_timeout_ns };
     plan.connect_timeout = Some(nanos(ns));
@@ -154,7 +154,7 @@ pub(crate) fn failover(primary: &Cluster, members: Vec<Str>) -> Cluster {
     }
 }
 
-/// `None` if no limit is set.
+/// Returns the circuit breakers, or `None` if they set no limit.
 pub(crate) fn if_any(breakers: Option<Breakers>) -> Option<Breakers> {
     breakers.filter(|b| *b != Breakers::default())
 }
@@ -213,7 +213,7 @@ fn balancer(given: &LoadBalancer) -> Option<Balancer> {
     })
 }
 
-/// The limits of each connection to a destination.
+/// The idle timeout and maximum duration of each connection to a destination.
 pub(crate) fn lifetime(policy: &DestinationPolicy) -> Lifetime {
     let of = |l: &PoolLimits| Lifetime { idle: set(l.idle_timeout), total: set(l.max_connection_duration) };
     policy.limits.as_ref().map(of).unwrap_or_default()

@@ -175,7 +175,7 @@ pub(crate) fn hash_policy(p: &entry::HashPolicy) -> Option<HashPolicy> {
     Some(HashPolicy { key, terminal: p.terminal })
 }
 
-/// The exact path if there is one, else the regular expression, else the prefix.
+/// Builds a route's path matcher from `exact` if it is set, else from `regex`, else from `prefix`.
 pub(crate) fn path_match(exact: &Str, regex: &Str, prefix: Str) -> PathMatch {
     let regex = || given(regex).map(|regex| PathMatch::Regex(regex.into()));
     given(exact).map(PathMatch::Exact).or_else(regex).unwrap_or(PathMatch::Prefix(prefix))
@@ -313,7 +313,7 @@ impl<'a> Planner<'a> {
         Some(clusters::name(self.chain, &self.resolver(key)?.target).into())
     }
 
-    /// Whether a node leads only to instances of the chain's own service.
+    /// Whether the discovery chain node `key` leads only to instances of the chain's own service.
     fn stays_in_service(&self, key: &Str) -> bool {
         let chain = self.chain;
         if let Some(Node::Splitter { splits, .. }) = chain.nodes.get(key) {

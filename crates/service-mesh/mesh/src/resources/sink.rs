@@ -98,7 +98,7 @@ impl Resources {
         }
     }
 
-    /// Whether the proxy executes plans.
+    /// Whether the resources are encoded in the built-in proxy's format rather than Envoy's.
     pub(crate) fn is_planned(&self) -> bool {
         self.plans.is_some()
     }
@@ -172,7 +172,7 @@ impl Resources {
         Routes::Named(name)
     }
 
-    /// Adds a listener on a TCP address whose port was not validated.
+    /// Adds a TCP listener at `host` and `port`, first checking that the port is valid.
     pub(crate) fn add_listener_at(&mut self, host: &BindHost, port: i64, plan: Listener) {
         let (ipv4_compat, host) = (*host == BindHost::DualStack, host.to_string());
         match port.try_into() {

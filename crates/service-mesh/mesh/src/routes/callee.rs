@@ -8,7 +8,7 @@ use proxy_plan::{Action, FAULT_HEADER, Fault, Filter, VirtualHost};
 use service_config::View;
 use std::{collections::BTreeSet, time::Duration};
 
-/// The route policy of the proxy in front of a service.
+/// The route policy that the destination's proxy applies to inbound requests.
 pub(crate) struct Callee {
     faults: BTreeSet<Fault>,
     /// Zero (disabled) if callers enforce the timeout, so that this proxy's default timeout does not fire first.
@@ -17,7 +17,7 @@ pub(crate) struct Callee {
 }
 
 impl Callee {
-    /// `view` has the entries of the service's chain.
+    /// Collects the inbound route policy of `service`. `view` holds the config entries of its discovery chain.
     pub(crate) fn new(view: &View<'_>, service: &str) -> Self {
         let routes = view.router(service).into_iter().flat_map(|router| &router.routes);
         let defaults = view.proxy_defaults().and_then(|d| d.route_defaults.as_ref());

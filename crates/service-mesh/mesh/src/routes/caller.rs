@@ -10,7 +10,7 @@ use types::{
     record::{NodeService, ServiceKind},
 };
 
-/// A sidecar or an ingress gateway.
+/// The calling proxy for which routes are built: a sidecar or an ingress gateway.
 #[derive(Clone, Copy)]
 pub(crate) struct Caller<'a> {
     pub(crate) inputs: &'a Inputs<'a>,
@@ -40,7 +40,7 @@ impl Caller<'_> {
             && (wanted.subset.is_empty() || self.is_in(service, lookup, &wanted.subset) == Some(true))
     }
 
-    /// Whether the filter of a subset selects this instance, whatever its health; `None` without such a subset.
+    /// Whether the calling instance is in the service-resolver `subset`, ignoring health; `None` if there is no such subset.
     fn is_in(&self, service: &Str, lookup: ServiceLookup, subset: &Str) -> Option<bool> {
         let (tenancy, name) = (&self.instance.tenancy, ServiceName::from(service.clone()));
         let chain = self.inputs.read(Query::Chain { tenancy: tenancy.clone(), service: name })?;

@@ -42,10 +42,10 @@ const PLAINTEXT_STAT_PREFIX: &str = "permissive_public_listener";
 /// One filter chain of the public listener.
 pub(super) struct Inbound {
     matches: ChainMatch,
-    /// `None` for plaintext.
+    /// The filter chain's TLS settings; `None` for plaintext.
     tls: Option<Box<ServerTls>>,
     pub(super) guard: Guard,
-    /// The application's port, unless it is the default.
+    /// The application port to forward to; `None` for the application's default port.
     port: Option<u16>,
     /// The suffix of the chain's route table name, after the listener name; `None` for a TCP chain.
     pub(super) routes: Option<String>,
@@ -280,7 +280,7 @@ impl Public<'_> {
         }
     }
 
-    /// A filter chain of the listener `name`. Adds the routes that it refers to.
+    /// Builds one filter chain of the listener `name`, and adds its route table to `out`.
     fn chain(
         &self,
         out: &mut Resources,

@@ -36,7 +36,7 @@ pub(crate) fn server_name(port: &str, service: &str) -> Option<String> {
     (valid && name.len() <= SNI_BYTES_MAX).then_some(name)
 }
 
-/// The filter expression for the sidecars that offer a selectable port.
+/// A catalog filter expression that selects the sidecars whose service has the named `port`.
 pub(crate) fn offered_by(port: &str) -> Str {
     format!("Service.Proxy.LocalServicePorts.Name matches \"(?i)^{port}$\"").into()
 }
@@ -72,7 +72,7 @@ pub(crate) struct Called<'a> {
 }
 
 impl Clusters<'_> {
-    /// The chain to a port of a service, or to its default port if `port` is empty; `None` until its inputs are known.
+    /// The discovery chain for a service's named `port` (empty for the default port); `None` until its inputs have been fetched.
     pub(crate) fn chain_to_port(&self, called: Called<'_>, port: &str) -> Option<Result<Chain, String>> {
         let Called { owner, service, datacenter, overrides } = called;
         if port.is_empty() {

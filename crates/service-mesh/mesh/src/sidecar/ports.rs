@@ -5,23 +5,23 @@ use service_config::View;
 use std::collections::{BTreeMap, BTreeSet};
 use types::record::ServiceProxy;
 
-/// How a redirected connection is admitted.
+/// How the sidecar authenticates and authorizes inbound connections redirected from an application port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Admission {
     MutualTls,
-    /// Without TLS, if intentions allow it.
+    /// Plaintext connections are accepted if intentions allow them.
     Plaintext,
-    /// Without TLS or intentions.
+    /// Plaintext connections are accepted without checking intentions.
     Open,
 }
 
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(super) struct Ports {
-    /// The application's default port; `None` for a socket.
+    /// The application's default port; `None` if it listens on a Unix socket.
     pub(super) default: Option<u16>,
     /// The TLS server names that select each named port.
     pub(super) named: BTreeMap<u16, Vec<String>>,
-    /// The pattern for the server names of all ports, if the sidecar lists any.
+    /// The SNI pattern that matches every named port; `None` if the sidecar has no named ports.
     pub(super) any_name: Option<String>,
     /// How redirected connections are admitted, by original destination port.
     pub(super) redirected: BTreeMap<u16, Admission>,
@@ -35,7 +35,7 @@ pub(super) struct Context<'a> {
     pub(super) server_name: &'a str,
     /// The port of the public listener.
     pub(super) listener: i64,
-    /// `AllowEnablingPermissiveMutualTLS`.
+    /// Whether the `mesh` config entry sets `AllowEnablingPermissiveMutualTLS`.
     pub(super) allows_plaintext: bool,
     /// False for a custom listener and for the TCP-only proxy.
     pub(super) is_generated: bool,

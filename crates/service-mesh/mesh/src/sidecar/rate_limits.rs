@@ -60,7 +60,7 @@ impl RateLimiter {
         Self { paths: paths.collect(), rest }
     }
 
-    /// The HTTP filter. It belongs after the access rules, so that denied requests take no tokens.
+    /// The rate limit filter, if any limit is set. Place it after the access rules, so that denied requests use no quota.
     pub(crate) fn filter(&self) -> Option<Filter> {
         (self.rest.is_some() || !self.paths.is_empty()).then_some(Filter::RateLimit)
     }

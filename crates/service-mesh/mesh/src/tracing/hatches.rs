@@ -16,7 +16,7 @@ use serde_json::Value as Json;
 /// The tracing settings for all HTTP listeners of a proxy.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct TracingHatches {
-    /// `envoy_listener_tracing_json`
+    /// The parsed `envoy_listener_tracing_json` escape hatch.
     settings: Option<Json>,
     /// The tracing provider, from the plan or from `envoy_tracing_json`. For `envoy_tracing_json`, the value that the proxy reports is
     /// used. Its collector must be a bootstrap cluster, so Envoy would reject a value that was configured after startup.
@@ -29,7 +29,7 @@ pub(crate) fn mentions_metadata(text: &str) -> bool {
 }
 
 impl TracingHatches {
-    /// Whether a custom tag may come from metadata.
+    /// Whether the user's tracing settings may take a custom tag from Envoy's metadata.
     pub(crate) fn reads_metadata(&self) -> bool {
         self.settings.as_ref().is_some_and(|settings| mentions_metadata(&settings.to_string()))
     }

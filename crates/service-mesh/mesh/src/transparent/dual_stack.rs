@@ -13,12 +13,12 @@ use types::query::QueryResult;
 
 const TAG_PREFIX: &str = "ipv6:";
 
-/// The tag of the tagged address that holds the IPv6 counterpart of an IPv4 address.
+/// The `TaggedAddresses` key under which the IPv6 counterpart of `ipv4` is registered.
 pub fn ipv6_tag(ipv4: &str) -> String {
     format!("{TAG_PREFIX}{ipv4}")
 }
 
-/// Registered pairs of addresses.
+/// Pairs of an IPv4 address and its IPv6 counterpart, from the tagged addresses in the catalog.
 #[derive(Default)]
 pub(super) struct Counterparts(BTreeSet<(Ipv4Addr, Ipv6Addr)>);
 

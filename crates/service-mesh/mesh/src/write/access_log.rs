@@ -1,4 +1,4 @@
-//! Access logs.
+//! Encodes access log settings for Envoy.
 
 use super::json::typed;
 use proxy_plan::{AccessLog, LogFormat, LogSink};

@@ -1,4 +1,4 @@
-//! Clusters and their endpoints.
+//! Encodes clusters and their endpoints for Envoy.
 
 use super::{
     Writer,
@@ -15,13 +15,13 @@ use serde_json::{Value as Json, json};
 /// healthy instances.
 const OVERPROVISIONING: u32 = 100_000;
 
-/// Details of a cluster's message that do not change where traffic goes.
+/// Variations in how a cluster is encoded for Envoy. They do not affect where traffic goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Style {
     Plain,
     /// An upstream cluster, which has an `alt_stat_name`.
     Upstream,
-    /// A server that the proxy itself calls. Its address has neither health nor weight.
+    /// The cluster of a server that the proxy calls on its own behalf. Its endpoint has no health status or weight.
     Server,
 }
 

@@ -25,11 +25,11 @@ const PLAIN_AUTHORITY: &str = r"(?:[^:;%'\[\]]*[^:;%'.\[\]]|\[[0-9A-Fa-f:.]+\])?
 /// `use_remote_address`, if at all.
 const ENVOY_HEADERS: [&str; 3] =
     ["x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address"];
-/// The HTTP/2 window of a client outside the mesh, in bytes.
+/// The HTTP/2 flow-control window for clients outside the mesh, in bytes.
 const EDGE_WINDOW: u32 = 1 << 20;
 
 impl Writer {
-    /// The network filter of an HTTP chain.
+    /// Encodes the HTTP connection manager of a filter chain.
     pub(super) fn manager(self, plan: &Http, edge: Option<Edge>) -> Json {
         let mut out = json!({
             "stat_prefix": plan.stat_prefix,

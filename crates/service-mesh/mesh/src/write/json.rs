@@ -68,7 +68,7 @@ pub(crate) fn static_cluster(name: &str, address: Json) -> Json {
     json!({ "name": name, "type": "STATIC", "connect_timeout": "5s", "load_assignment": single_address(name, address) })
 }
 
-/// The source of resources that come over the proxy's xDS stream.
+/// The `ConfigSource` for resources that are delivered over the proxy's ADS stream.
 pub(super) fn ads(fetch_timeout: Option<Duration>) -> Json {
     some(
         json!({ "ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": fetch_timeout.map(duration) }),

@@ -1,4 +1,4 @@
-//! The filters that verify tokens.
+//! Encodes Envoy's JWT authentication filters.
 
 use super::{
     json::{duration, filter, list, some, text},
@@ -12,7 +12,7 @@ pub(crate) const FILTER: &str = "envoy.filters.http.jwt_authn";
 /// The filter that strips client-supplied values from the headers that are set from a JWT's claims or payload.
 pub(crate) const CLAIM_HEADERS: &str = "praetor.filters.http.claim_headers";
 
-/// The metadata key of the claims that a provider has verified.
+/// The dynamic metadata key under which Envoy stores the claims of a JWT verified for `provider`.
 pub(super) fn payload(provider: &str) -> String {
     format!("jwt_payload_{provider}")
 }

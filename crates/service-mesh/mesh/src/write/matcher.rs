@@ -15,7 +15,7 @@ const FIELDS: [(&str, &str); 4] = [
     ("application_protocols", "ApplicationProtocolInput"),
 ];
 
-/// Names the chains, and returns the `filter_chain_matcher` that replaces their matches. Each range must be a single address.
+/// Names the filter chains and builds a `filter_chain_matcher` to replace their matches. Each CIDR must be a single address.
 pub(super) fn by_address(chains: &mut [Json]) -> Json {
     for chain in chains.iter_mut() {
         // Derive a stable name from the match, because renaming a chain drains its connections.

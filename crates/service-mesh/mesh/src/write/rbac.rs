@@ -21,9 +21,9 @@ use proxy_plan::{
 use serde_json::{Map, Value as Json, json};
 use std::collections::BTreeMap;
 
-/// The network filter.
+/// The name of Envoy's network RBAC filter.
 pub(crate) const CONNECTIONS: &str = "envoy.filters.network.rbac";
-/// The HTTP filter, and the key of its settings in routes.
+/// The name of Envoy's HTTP RBAC filter, which is also the key of its per-route configuration.
 pub(crate) const REQUESTS: &str = "envoy.filters.http.rbac";
 /// The filter for the `Access` of an API gateway listener. Its distinct name prevents per-route rules from overriding it.
 pub(crate) const LISTENER_ACCESS: &str = "praetor.listener_access";
@@ -49,13 +49,13 @@ impl Policies {
 }
 
 impl Writer {
-    /// The settings of a filter: its rules, and the shadow rules of a dry run.
+    /// The configuration of an RBAC filter: the enforced rules, and shadow rules for dry-run intentions.
     pub(crate) fn rbac(self, guard: &Guard) -> Json {
         let shadow = guard.dry_run.as_ref().map(|rules| self.rules(rules));
         some(object([("rules", self.rules(&guard.rules)), ("shadow_rules", shadow.into())]))
     }
 
-    /// The `rules` that allow exactly the requests whose tokens meet a condition.
+    /// RBAC `rules` that allow exactly the requests whose JWTs satisfy the condition `tokens`.
     pub(super) fn require(self, tokens: &access::Condition) -> Json {
         let mut policies = Policies::default();
         policies.add("jwt", &self.condition(tokens), &Condition::Constant(true));

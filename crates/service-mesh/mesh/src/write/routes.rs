@@ -1,4 +1,4 @@
-//! Route configurations.
+//! Encodes route configurations for Envoy.
 
 use super::{
     Writer,

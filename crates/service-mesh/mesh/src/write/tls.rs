@@ -1,4 +1,4 @@
-//! Transport sockets and secrets.
+//! Encodes TLS transport sockets and SDS secrets for Envoy.
 
 use super::json::{ads, list, some, typed};
 use proxy_plan::{
@@ -33,7 +33,7 @@ fn reference(secret: &str) -> Json {
     json!({ "name": secret, "sds_config": ads(None) })
 }
 
-/// Accepts certificates that chain to the secret `roots` and have a URI that one of `matchers` accepts.
+/// A validation context that requires a chain to the SDS secret `roots`, and a URI SAN accepted by one of `matchers`.
 fn validation(roots: &str, matchers: impl Iterator<Item = Json>) -> Json {
     let names: Json = matchers.map(|matcher| json!({ "san_type": "URI", "matcher": matcher })).collect();
     json!({

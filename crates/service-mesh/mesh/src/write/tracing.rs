@@ -16,7 +16,7 @@ pub(crate) fn settings(plan: &Tracing) -> Json {
     json!({ "random_sampling": percent(plan.sampling), "custom_tags": tags })
 }
 
-/// The OpenTelemetry tracer. It accepts a cluster from xDS, so proxies need no restart.
+/// Encodes Envoy's OpenTelemetry tracer. Its collector cluster can come from xDS, so enabling it needs no proxy restart.
 pub(crate) fn provider(plan: &Tracing) -> Json {
     let mut config = match &plan.collector {
         Collector::Http(url) => {

@@ -1,4 +1,4 @@
-//! The gRPC protocol of authorizers.
+//! Envoy's `ext_authz` gRPC protocol for external authorizers.
 
 use super::{
     Allowed, CheckResponse, Edit, HeaderEdit, Verdict, denial,

@@ -144,7 +144,7 @@ pub(super) struct Pair {
     pub(super) key: String,
     #[prost(string, tag = "2")]
     pub(super) value: String,
-    /// The alternative to `value` in a header.
+    /// A header's value as raw bytes, which may be set instead of `value`.
     #[prost(bytes = "vec", tag = "3")]
     pub(super) raw_value: Vec<u8>,
 }

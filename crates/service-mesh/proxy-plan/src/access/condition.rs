@@ -23,11 +23,11 @@ pub enum Condition {
     Address(#[serde(with = "network")] IpNet),
     /// The client address reported by trusted proxies is in this network.
     ClientAddress(#[serde(with = "network")] IpNet),
-    /// The path, without its query.
+    /// Matches the request path, without its query.
     Path(Text),
-    /// The method is one of these.
+    /// Matches if the request's method is in the list.
     Method(Vec<Str>),
-    /// A header, as in [`header_matches`].
+    /// Matches a request header; see [`header_matches`].
     Header {
         /// The header name.
         name: Str,
@@ -36,11 +36,11 @@ pub enum Condition {
         /// Inverts the result, except that a missing header never matches a `value`.
         invert: bool,
     },
-    /// The host without port and final dot, ignoring case. The pattern may start or end with `*`.
+    /// Matches the request's host, ignoring case, port and trailing dot. The pattern may start or end with `*`.
     Host(Str),
-    /// The authority is a host name or address, with an optional port.
+    /// Matches if the request's authority is a well-formed host name or IP address, with an optional port.
     ValidHost,
-    /// A claim of a verified token.
+    /// Matches a claim of a verified JWT.
     Claim {
         /// The provider that verified the token.
         provider: Str,
@@ -205,7 +205,7 @@ impl Text {
     }
 }
 
-/// A CIDR block as a string.
+/// Serializes and deserializes a CIDR block as a string.
 mod network {
     use super::IpNet;
     use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};

@@ -13,7 +13,7 @@ fn condition(value: &Value) -> Condition {
     condition
 }
 
-/// The connection comes from 10.0.0.1, as a dual-stack socket reports it.
+/// Asserts each condition's expected result for a client at 10.0.0.1, given in IPv4-mapped form as by a dual-stack socket.
 #[track_caller]
 fn assert_all_hold(request: Option<&Request<'_>>, cases: &[(Value, Option<bool>)]) {
     for (value, expected) in cases {

@@ -4,7 +4,7 @@ use proxy_plan::{access, *};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// One resource on each line.
+/// Recorded resources of each plan format version, one JSON document per line.
 const RECORDED: &str = concat!(include_str!("format-1.jsonl"), include_str!("format-2.jsonl"));
 
 #[test]

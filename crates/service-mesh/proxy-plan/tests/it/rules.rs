@@ -1,4 +1,4 @@
-//! Which rule applies to a caller, and what it decides.
+//! Tests which access rule applies to a caller, and whether the call is allowed.
 
 use proxy_plan::access::{
     Access, Caller, Condition, Decision, Gateways, Permission, Request, Rule, Services, Source,
@@ -7,7 +7,7 @@ use proxy_plan::access::{
 const WEB: &str = "spiffe://td/ns/default/dc/dc1/svc/web";
 const GATEWAY: &str = "spiffe://td/gateway/mesh/dc/dc1";
 
-/// `path` is `PARTITION/NAMESPACE/SERVICE`, in the trust domain `td`.
+/// Builds a service pattern in the trust domain `td` from `path`, which is `PARTITION/NAMESPACE/SERVICE`.
 fn services(peer: &str, path: &str) -> Services {
     let [partition, namespace, name] = [0, 1, 2].map(|at| path.split('/').nth(at).unwrap().into());
     Services { peer: peer.into(), trust_domain: "td".into(), partition, namespace, name }

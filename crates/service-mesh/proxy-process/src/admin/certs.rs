@@ -1,4 +1,4 @@
-//! `/certs`: the certificates among the secrets. Pure.
+//! Renders the admin API's `/certs` page from the proxy's TLS secrets. Does no I/O.
 
 use api::time::rfc3339;
 use connect_ca::CertFacts;

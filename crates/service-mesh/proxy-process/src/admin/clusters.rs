@@ -1,4 +1,4 @@
-//! `/clusters`: the endpoints of each cluster. Pure.
+//! Renders the admin API's `/clusters` page, which lists each cluster's endpoints. Does no I/O.
 
 use proxy::HostStatus;
 use proxy_plan::{Address, Resource};

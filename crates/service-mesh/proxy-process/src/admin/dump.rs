@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 const TYPE_URL: &str = "type.googleapis.com/praetor.plan.ConfigDump";
 
-/// `problems` are the keys of the plans that are not in effect, with the reason.
+/// Renders the config dump. `problems` holds the key of each resource that is not in effect, with the reason.
 pub(super) fn json(plans: Vec<Resource>, state: &State, problems: &[(String, String)]) -> Json {
     let entry = |plan: Resource| {
         let (key, mut plan) = (plan.key(), serde_json::to_value(plan).unwrap_or_default());

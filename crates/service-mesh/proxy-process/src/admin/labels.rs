@@ -2,7 +2,7 @@
 //!
 //! The values match Envoy's even in ambiguous cases, so that queries can aggregate over both kinds of proxy.
 
-/// Label names without their common prefix, and values.
+/// Metric labels as name and value. Names omit their common prefix, such as `consul_destination_`.
 pub(super) type Labels<'a> = Vec<(&'static str, &'a str)>;
 
 /// The `consul_destination_*` labels of `[hash~][subset.]service.namespace.[partition.]datacenter.routing.domain.consul`.

@@ -1,4 +1,4 @@
-//! The parameters of an admin request. Pure.
+//! Parses the query string of an admin API request.
 
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
@@ -7,7 +7,7 @@ use std::borrow::Cow;
 pub(super) struct Query<'a>(pub(super) &'a str);
 
 impl<'a> Query<'a> {
-    /// Names and decoded values. A name alone has an empty value.
+    /// The query parameters with their decoded values. A parameter without `=` has an empty value.
     pub(super) fn pairs(self) -> impl Iterator<Item = (&'a str, Cow<'a, str>)> {
         let pairs = self.0.split('&').filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));

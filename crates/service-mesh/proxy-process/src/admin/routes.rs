@@ -131,7 +131,7 @@ fn stats(admin: &Admin, query: Query<'_>, format: Format) -> Response {
     }
 }
 
-/// The resident heap and stacks in bytes, or else all resident memory.
+/// The process's anonymous resident memory (heap and stacks) in bytes, or its whole RSS if that figure is unavailable.
 fn anonymous_memory() -> Option<u64> {
     let usage = platform::host::usage();
     usage.anonymous.or(usage.resident)
@@ -144,7 +144,7 @@ fn level_name(admin: &Admin) -> &'static str {
     }
 }
 
-/// The proxy has one logger, named `proxy`.
+/// Handles Envoy's `/logging` endpoint. The built-in proxy has a single logger, named `proxy`.
 fn logging(admin: &Admin, query: Query<'_>) -> Response {
     for (name, value) in query.pairs() {
         let wanted = match name {

@@ -1,4 +1,4 @@
-//! Writes statistics in Envoy's three formats. Pure.
+//! Renders statistics in Envoy's text, JSON and Prometheus formats. Does no I/O.
 
 use super::labels;
 use crate::Tags;
@@ -24,9 +24,9 @@ pub(super) struct Report<'a> {
     filter: Option<Regex>,
     used_only: bool,
     tags: &'a Tags,
-    /// Values by full name.
+    /// Counter and gauge values by full stat name.
     values: BTreeMap<String, u64>,
-    /// The lines of each Prometheus metric, which must be adjacent.
+    /// The Prometheus output by metric family, because the format requires a family's lines to be adjacent.
     families: BTreeMap<String, String>,
     /// Caches the labels of the last scope, since a scope's values are visited consecutively.
     scope: Option<(String, Labels)>,
@@ -137,7 +137,7 @@ fn scope_labels(kind: &str, owner: &str, tags: &Tags) -> Labels {
         "tcp." => ("envoy_tcp_prefix", "consul_upstream_", labels::upstream(owner)),
         _ => ("envoy_listener_address", "", Vec::new()),
     };
-    // A repeated label would make Prometheus refuse the whole response.
+    // Deduplicate labels by name: a repeated label would make Prometheus reject the whole scrape.
     let mut all: BTreeMap<String, &str> =
         tags.fixed.iter().map(|(name, value)| (identifier(name), &**value)).collect();
     // Envoy truncates this label at the first dot. Without derived labels, keep the full name so that series stay distinct.

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 const GENERATED: [&str; 3] =
     ["envoy_prometheus_metrics_listener", "envoy_metrics_listener", "envoy_ready_listener"];
 
-/// The generated listeners and their clusters. Other listeners are added to `ignored`.
+/// Converts the bootstrap's generated metrics and readiness listeners, with their clusters. Lists other listeners in `ignored`.
 pub(super) fn read(document: &Json, ignored: &mut Vec<String>) -> Result<Vec<Resource>, BootstrapError> {
     let (mut out, mut clusters) = (Vec::new(), BTreeMap::new());
     for listener in list(document, "static_resources.listeners") {
@@ -52,7 +52,7 @@ pub(super) fn read(document: &Json, ignored: &mut Vec<String>) -> Result<Vec<Res
     Ok(out)
 }
 
-/// One route, and 404 for everything else.
+/// Builds an HTTP handler that serves the bootstrap's `route` and responds with 404 to everything else.
 fn http(stat_prefix: &str, route: &Json) -> Http {
     let path = match text(route, "match.prefix") {
         "" => PathMatch::Exact(text(route, "match.path").into()),

@@ -115,7 +115,7 @@ fn component(regex: &str) -> Option<Str> {
     (name != ANY && connect_ca::encode_component(&name).eq_ignore_ascii_case(&encoded)).then(|| name.into())
 }
 
-/// The text that a regular expression without operators matches.
+/// The literal string that `regex` matches; `None` if it contains regex operators.
 fn literal(regex: &str) -> Option<String> {
     let (mut out, mut chars) = (String::new(), regex.chars());
     while let Some(c) = chars.next() {

@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use types::SecretToken;
 
-/// A client that reads its token file again before each use.
+/// A client of the agent's HTTP API that re-reads its ACL token file before each use.
 pub struct Agent {
     pub(super) client: Client,
-    /// The problem with the token file that was logged last.
+    /// The last logged error from reading the token file, kept to avoid repeating it.
     logged: Mutex<Option<String>>,
 }
 
@@ -25,7 +25,7 @@ impl Agent {
         &self.client
     }
 
-    /// The token in the file, or the previous one if the file is unusable.
+    /// Re-reads the ACL token from its file. Returns the previous token if the file is unusable.
     pub(super) fn current_token(&self) -> SecretToken {
         self.reload_token();
         self.client.token()

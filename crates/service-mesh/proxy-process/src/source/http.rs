@@ -69,11 +69,11 @@ pub(super) async fn follow(plans: &Plans, agent: &Agent, identity: &ProxyIdentit
     }
 }
 
-/// One response of the agent, for a caller that changes the plans before it applies them.
+/// A proxy's configuration as fetched from the agent, for callers that modify it before applying it.
 pub struct Fetched {
     /// The hash to block on in the next query.
     pub hash: Option<String>,
-    /// Empty if the agent is too old to send plans.
+    /// The proxy's resources. Empty if the agent is too old to send the built-in proxy's format.
     pub resources: Vec<Resource>,
     /// The omitted resources, with the reasons.
     pub omitted: BTreeSet<String>,
@@ -108,7 +108,7 @@ fn describe(error: &serde_json::Error) -> String {
     format!("invalid response at column {}", error.column())
 }
 
-/// The hash and the body of the next response.
+/// Requests the proxy's configuration, blocking while it still matches `hash`. Returns the new hash and the response body.
 async fn query(
     agent: &Agent,
     identity: &ProxyIdentity,

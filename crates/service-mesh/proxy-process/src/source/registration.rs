@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// A third of the TTL of the proxy's check.
+/// How often the proxy updates its TTL check: a third of the TTL.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// A service definition and the agent to register it with.

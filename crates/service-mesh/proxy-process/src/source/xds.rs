@@ -1,4 +1,4 @@
-//! Plans from an incremental xDS stream.
+//! Receives the proxy's configuration over an incremental xDS stream.
 
 use super::{Retry, agent::Agent, dial};
 use crate::{RunError, Startup, XdsSource, plans::Plans, store::Encoded};
@@ -19,7 +19,7 @@ const METHOD: &str =
     "local_agent/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 /// Used to detect older agents: only an agent without plan support responds to this type.
 const ENVOY_CLUSTER: &str = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
-/// The resource that lists what the agent left out.
+/// The name of the xDS resource in which the agent lists what it omitted from the proxy's configuration.
 const REPORT: &str = "report/refused";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Keepalive =

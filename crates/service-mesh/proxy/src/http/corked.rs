@@ -36,7 +36,7 @@ pub(crate) struct Corked {
     stream: Stream,
     inspector: Option<Inspector>,
     batch: BytesMut,
-    /// The stream has bytes that were not flushed.
+    /// Whether bytes have been written to the stream since its last flush.
     is_dirty: bool,
     /// Whether a send is already scheduled: the task will read again, or the stream will wake it.
     is_scheduled: bool,

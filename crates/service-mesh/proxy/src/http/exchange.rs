@@ -34,7 +34,7 @@ pub(super) enum Timeout {
 }
 
 impl Timeout {
-    /// Envoy's response: 504 if the request is complete, and otherwise 408.
+    /// The response to a timeout, as in Envoy: 504 if the request was fully received, and otherwise 408.
     pub(super) fn reply(self, is_received: bool) -> Reply {
         let status = if is_received { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::REQUEST_TIMEOUT };
         match self {
@@ -64,7 +64,7 @@ pub(super) struct State {
     idle_timeout: Duration,
     status: Option<StatusCode>,
     is_complete: bool,
-    /// Set while an upstream's response is forwarded.
+    /// The statistics of the upstream cluster, set while its response is being forwarded.
     pub(super) cluster: Option<Arc<ClusterStats>>,
     /// Request and response details, kept only if an access log or span needs them.
     pub(super) details: Option<Box<Details>>,

@@ -28,7 +28,7 @@ impl Buf for Chunk {
     }
 }
 
-/// Which side ended a body early.
+/// Why sending a body failed: an error in the body's source, or in the HTTP/2 stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SendError {
     Body,

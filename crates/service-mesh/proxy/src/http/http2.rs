@@ -55,7 +55,7 @@ fn settings(is_edge: bool, streams: u32) -> Builder {
         .max_concurrent_streams(streams)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_send_buffer_size(SEND_BUFFER_BYTES);
-    // A browser or a proxy may cancel all its requests at once.
+    // Scale the reset limits with the stream limit, because a browser or proxy may cancel all its requests at once.
     let resets = streams.clamp(RESETS_MIN, STREAMS_MAX) as usize;
     settings.max_pending_accept_reset_streams(resets).max_concurrent_reset_streams(resets);
     if !is_edge {
@@ -75,7 +75,7 @@ pub(super) async fn serve(
     let decoded = Arc::<AtomicU64>::default();
     let frames = Frames::new(matches!(stream.socket().io, Io::Unix(_)));
     let stream = Corked::new(stream, Some(Inspector { frames, decoded: decoded.clone() }));
-    // The preface has arrived, so this does not wait.
+    // The client's HTTP/2 preface has already arrived, so the handshake does not wait.
     let Ok(mut connection) = settings(peer.edge.is_some(), limit).handshake::<_, Chunk>(stream).await else {
         return;
     };
@@ -140,7 +140,7 @@ async fn answer(
     }
     let response = tokio::select! {
         biased;
-        // Dropping the request resets its upstream stream.
+        // If the client resets the stream, dropping the handler also resets the upstream stream.
         _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
         response = request::handle(exchange, request.map(Source::http2)) => response,
     };

@@ -50,7 +50,7 @@ pub(super) struct Peer {
     pub(super) is_blocked: AtomicBool,
     /// Whether the last operation on an HTTP/1 connection was a read that would block.
     pub(super) awaits_input: AtomicBool,
-    /// Set by a request that was upgraded.
+    /// The WebSocket tunnel, set once a request has upgraded this connection.
     pub(super) tunnel: Mutex<Option<Box<Tunnel>>>,
 }
 
@@ -190,7 +190,7 @@ impl Peer {
     }
 }
 
-/// Polls [`Peer::closing`] unless it has resolved.
+/// Polls the [`Peer::closing`] future unless it has already resolved, and returns whether the connection is closing.
 pub(super) fn poll_closing(
     peer: &Peer,
     cx: &mut Context<'_>,

@@ -33,12 +33,12 @@ pub(super) trait Owner: Send + Sync {
 }
 
 pub(crate) struct Recording {
-    /// `None` once the body has ended.
+    /// The client's body stream and the request that it belongs to; `None` once the body has ended.
     source: Option<(Source, Arc<dyn Owner>)>,
     chunks: Vec<Bytes>,
     trailers: Option<HeaderMap>,
     reserved: Reserved,
-    /// Bytes of data that may still be recorded.
+    /// How many more body bytes may be buffered for retries and mirrors.
     room: usize,
     /// Bytes remaining according to `Content-Length`. An HTTP/1 upstream stops polling when this reaches 0, without awaiting end-of-body.
     promised: Option<u64>,

@@ -1,4 +1,4 @@
-//! One request, from its parsed head to the head of its response.
+//! Handles one HTTP request, from its parsed headers until the response headers are ready.
 
 use super::{
     authorize::authorize,

@@ -1,4 +1,4 @@
-//! A request after the filters: the action of its route, and the response that follows.
+//! Executes a route's action for a request that has been through the HTTP filters, and prepares the response.
 
 use super::{
     body::Content,
@@ -49,9 +49,9 @@ pub(super) struct Routed<'a> {
     found: Option<(&'a VirtualHost, &'a Route)>,
     /// The selected weighted cluster.
     share: Option<&'a Share>,
-    /// The affinity cookies that the request lacked.
+    /// The session affinity cookies to set on the response, because the request lacked them.
     cookies: Vec<HeaderValue>,
-    /// For a WebSocket: the client's connection, and the request as the rules saw it.
+    /// For a WebSocket upgrade: the handle to the client's connection, and the request as the access rules evaluated it.
     upgrade: Option<Box<(OnUpgrade, Admitted)>>,
 }
 
@@ -143,7 +143,7 @@ impl<'a> Routed<'a> {
         hash
     }
 
-    /// Bridges, upgrades or streams an upstream's response.
+    /// Prepares an upstream's response for the client: bridges gRPC to HTTP/1, completes a WebSocket upgrade, or streams the body.
     pub(super) async fn prepare_response(&mut self, answer: Result<UpstreamResponse, Reply>) -> Prepared {
         let head = &self.request.head;
         let bridges_grpc =

@@ -40,7 +40,7 @@ pub(crate) enum Source {
     Buffered(Box<Buffered>),
 }
 
-/// A body whose start was read for an authorizer.
+/// A request body whose first bytes were buffered for an external authorizer.
 pub(crate) struct Buffered {
     data: Bytes,
     trailers: Option<HeaderMap>,
@@ -87,7 +87,7 @@ impl Source {
             },
             Self::Http2(stream, has_ended) => {
                 if !*has_ended && let Some(data) = ready!(stream.poll_data(cx)?) {
-                    // The next chunk is polled only after this one was forwarded, so the window bounds the buffered data.
+                    // The flow-control window still bounds buffering: the next chunk is polled only after this one is sent.
                     let _ = stream.flow_control().release_capacity(data.len());
                     return Poll::Ready(Some(Ok(Frame::data(data))));
                 }

@@ -19,19 +19,19 @@ pub(super) struct Tunnel {
     pub(super) client: OnUpgrade,
     pub(super) upstream: OnUpgrade,
     pub(super) exchange: Arc<Exchange>,
-    /// The arguments of [`Rules::still_allow`].
+    /// The upgrade request and its JWT claims, which [`Rules::still_allow`] re-checks when the access rules change.
     pub(super) authorized: (Vec<Admitted>, Tokens),
     pub(super) _lease: Lease,
 }
 
-/// Puts back what hyper has read beyond the head.
+/// Pushes the bytes that hyper read past the HTTP headers back onto the front of `stream`.
 fn with_unread(mut stream: Stream, read: &[u8]) -> Stream {
     stream.unread = Bytes::from([read, &stream.unread].concat());
     stream
 }
 
 impl Tunnel {
-    /// Forwards bytes until either side closes, or new rules deny the request.
+    /// Forwards bytes until either side closes, or updated access rules would deny the upgrade request.
     pub(super) async fn run(self, peer: &Peer, mut changes: watch::Receiver<Vec<Drain>>) {
         let Self { client, upstream, exchange, authorized: (stages, tokens), _lease } = self;
         let shared = peer.shared();

@@ -25,7 +25,7 @@ impl Watched {
         Self { stream, peer, head: (0, None) }
     }
 
-    /// Applies the timeout and the budget to a partial head that arrived during the previous request.
+    /// Applies the header timeout and memory budget to partial request headers that were pipelined behind the previous request.
     pub(super) fn continue_head(&mut self, bytes: usize) -> io::Result<()> {
         self.peer.activity.lock().head_since.get_or_insert_with(|| self.peer.shared().common.now());
         self.charge(bytes)

@@ -96,7 +96,7 @@ async fn receive_slowly(mut from: impl AsyncRead + Unpin, piece: usize) -> Vec<u
     }
 }
 
-/// Runs the relay until `ends` is done too.
+/// Runs the relay between `a` and `b` concurrently with `ends`, which drives the peers, and returns the result of `ends`.
 async fn relayed<T>(a: &mut Endpoint, b: &mut Endpoint, ends: impl Future<Output = T>) -> T {
     let both = async { tokio::join!(relay(a, b, [&drop, &drop], || tokio::time::sleep(STALL)), ends) };
     let (result, out) = timeout(STALL * 60, both).await.expect("deadlock");
@@ -188,7 +188,7 @@ async fn truncation_and_corruption_fail_after_the_authentic_data() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_application_is_not_a_clean_close() {
     let Path { mut client, mut mesh, local, app } = path(&TLS13, LARGE).await;
-    // Writes fail, and reads see no EOF.
+    // Simulate a failed application: writes to it fail, but reads from it never return EOF.
     let (silent, _open) = duplex(1);
     let mut local = Endpoint::plain(Box::new(tokio::io::join(silent, local.socket)));
     drop(app);
@@ -260,7 +260,7 @@ async fn the_record_limit_of_tls_1_2_is_not_a_clean_close() {
     );
 }
 
-/// The bytes that an endpoint holds for its socket.
+/// The number of bytes that a relay endpoint has queued for writing to its socket.
 fn queued(endpoint: &mut Endpoint) -> usize {
     let records =
         endpoint.tls.as_mut().map_or(0, |tls| tls.process_new_packets().unwrap().tls_bytes_to_write());

@@ -1,4 +1,4 @@
-//! Certificate verification by the names that a plan lists, not by the SNI.
+//! Verifies certificates against the names in the proxy's configuration, rather than against the SNI.
 
 use super::secrets::certificates;
 use connect_ca::CertFacts;

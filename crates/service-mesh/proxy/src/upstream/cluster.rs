@@ -55,7 +55,7 @@ pub(crate) struct Cluster {
     pub(crate) stats: Arc<ClusterStats>,
     pub(super) members: Arc<Mutex<Members>>,
     pub(super) tls: Cached<rustls::ClientConfig>,
-    /// Changes with the TLS settings. Pooled connections of another epoch are not used again.
+    /// A generation number that changes with the TLS settings. Pooled connections from another generation are not reused.
     epoch: u64,
     /// A serial number that increases with each plan update.
     pub(super) serial: u64,
@@ -69,13 +69,13 @@ pub(crate) struct Cluster {
 #[derive(Default)]
 pub(super) struct Members {
     pub(super) balancer: Balancer<Arc<Host>>,
-    /// The serial number of the latest plan with these endpoints.
+    /// The serial number of the latest cluster configuration that uses this endpoint set.
     owner: u64,
     /// The keys of the endpoints that are being probed.
     pub(super) probed: BTreeSet<u64>,
     /// The endpoint groups received from the agent.
     groups: Option<Vec<Group>>,
-    /// The original destinations in use.
+    /// The endpoints in use in an original-destination cluster, by the address that the client dialed.
     dialed: BTreeMap<SocketAddr, Arc<Host>>,
 }
 
@@ -126,7 +126,7 @@ impl Cluster {
         self.members.lock().owner != self.serial
     }
 
-    /// Wakes the connections that wait for the first lookup.
+    /// Marks the cluster's first DNS lookup as complete, waking the connections that wait for it.
     pub(super) fn set_resolved(&self) {
         if let Some(resolved) = &self.resolved {
             let _again = resolved.set(());
@@ -188,7 +188,7 @@ impl Cluster {
             && matches!(self.plan.discovery, Discovery::Catalog | Discovery::Dns { .. })
     }
 
-    /// Identifies the TLS settings, certificate and roots of a new connection.
+    /// The generations of the TLS settings and secrets that a new connection would use, for detecting stale pooled connections.
     pub(super) fn epoch(&self, common: &Common) -> (u64, u64) {
         (self.epoch, if self.plan.tls.is_some() { common.secrets.generation() } else { 0 })
     }
@@ -210,13 +210,13 @@ impl Cluster {
         self.members.lock().balancer.last_resort(&self.plan, avoid).cloned()
     }
 
-    /// The endpoint for an original destination.
+    /// Returns the endpoint for the original destination `at`, creating it on first use.
     pub(super) fn dialed(&self, at: SocketAddr) -> Arc<Host> {
         let new = || Host::new(Address::Tcp(at.ip().to_string().into(), at.port()), None);
         self.members.lock().dialed.entry(at).or_insert_with(new).clone()
     }
 
-    /// Feeds outlier detection.
+    /// Records the outcome of a request or connection to `host` for outlier detection.
     pub(super) fn observe(
         &self,
         common: &Common,

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 /// How long to wait for a cluster's remaining lookups before publishing newly resolved addresses.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// Concurrent lookups of one cluster. Each takes a thread.
+/// The maximum number of concurrent DNS lookups per cluster. Each lookup blocks a thread.
 const LOOKUPS_MAX: usize = 4;
 
 /// The addresses of each host name.

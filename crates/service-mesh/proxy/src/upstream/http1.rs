@@ -100,7 +100,7 @@ struct RequestLine {
     real: Bytes,
 }
 
-/// The connection as hyper sees it.
+/// The I/O wrapper through which hyper uses an upstream HTTP/1 connection.
 pub(crate) struct Wire {
     pub(crate) stream: Stream,
     request_line: Arc<Mutex<RequestLine>>,

@@ -35,7 +35,7 @@ const ASSUMED_STREAMS: usize = 100;
 const EARLY_STREAMS: usize = 1;
 /// The connection's receive window. It covers every stream's window, so that stalled streams cannot block other streams.
 const CONNECTION_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
-/// gRPC servers close a connection that pings more often than every five minutes without traffic.
+/// The HTTP/2 keepalive interval. gRPC servers close connections that ping more than once in five minutes without traffic.
 const PING_INTERVAL: Duration = Duration::from_secs(310);
 /// The ping timeout, which is also the minimum interval between pings.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -79,7 +79,7 @@ impl Drop for Awaited<'_> {
 }
 
 impl Http2 {
-    /// Starts to connect, with one stream reserved. The attempt outlives the request that began it.
+    /// Starts connecting in the background, with one stream reserved for the caller. Connecting continues if the caller cancels.
     pub(super) fn connect(
         common: &Arc<Common>,
         cluster: &Arc<Cluster>,

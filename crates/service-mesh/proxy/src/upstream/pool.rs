@@ -185,7 +185,7 @@ impl Lease {
         }
     }
 
-    /// Returns an HTTP/1 connection to the pool after a complete response. It is reused only once its request has been sent too.
+    /// Returns an HTTP/1 connection to the pool after a complete response. Reuse waits until the request is fully sent, too.
     pub(crate) fn release(mut self, common: &Arc<Common>) {
         let Some(Link::Http1(mut connection)) = self.link.take_if(|link| matches!(link, Link::Http1(_)))
         else {

@@ -98,7 +98,7 @@ impl Probe {
         }
     }
 
-    /// Returns whether to probe again.
+    /// Records the result of probing an endpoint, and returns whether to probe it again.
     fn record(&self, is_silent: bool) -> bool {
         let Some(members) = self.members.upgrade() else { return false };
         let mut members = members.lock();

@@ -1,4 +1,4 @@
-//! Bodies between HTTP versions, in retries, and to clients that do not read.
+//! Tests forwarding bodies across HTTP versions, on retries, and to clients that stop reading.
 
 use crate::rig::{Rig, TIMEOUT, forwarding};
 use bytes::Bytes;

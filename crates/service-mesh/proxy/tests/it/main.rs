@@ -1,4 +1,4 @@
-//! Proxies on Unix sockets, with plans written by hand.
+//! Integration tests that run proxies on Unix sockets, with configuration given as JSON literals.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 

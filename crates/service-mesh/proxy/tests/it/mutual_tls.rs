@@ -66,7 +66,7 @@ impl Pair {
         pair
     }
 
-    /// Denies one local service, and accepts these peers.
+    /// Configures the server proxy to deny the local service `denied` and to accept clients from `peers`.
     async fn serve(&self, denied: &str, peers: &[&str]) {
         let source = json!({ "peer": "", "trust_domain": "local", "partition": "default", "namespace": "*", "name": denied });
         let rules = json!({ "default": true, "rules": [{ "source": { "Services": source }, "decision": { "Always": false } }] });
@@ -150,7 +150,7 @@ async fn a_denying_intention_a_deleted_peer_and_shutdown_close_open_connections(
     let local = async || pair.call(0, &[id("local", "web")], "db", DB).await;
     let (mut client, mut served) = local().await.unwrap();
     let (mut of_peer, _served) = pair.call(1, &[id("west", "web")], "db.west.external", DB).await.unwrap();
-    // The local rules would allow the peer's client.
+    // Removing the peer must close its client's connection, even though the rules for local callers would allow that client.
     pair.serve("other", &[]).await;
     assert!(is_closed(&mut of_peer).await);
     client.write_u8(7).await.unwrap();

@@ -1,4 +1,4 @@
-//! A proxy in a temporary directory.
+//! The test harness: a proxy whose Unix sockets are in a temporary directory.
 
 use proxy::{Context, HostNetwork, Limits, Network, Proxy, stats::Value};
 use proxy_plan::Update;
@@ -37,7 +37,7 @@ impl Rig {
         Self { proxy, tasks, directory: tempfile::tempdir().unwrap() }
     }
 
-    /// The address of a socket, for a plan.
+    /// The address of the Unix socket `name`, in the JSON form of the proxy's configuration.
     pub fn address(&self, name: &str) -> Json {
         json!({ "Unix": [self.directory.path().join(name), null] })
     }

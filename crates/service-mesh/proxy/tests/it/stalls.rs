@@ -1,4 +1,4 @@
-//! Peers that are slow, or stop in the middle.
+//! Tests connections whose other end is slow or stalls mid-transfer.
 
 use crate::rig::{Rig, TIMEOUT, forwarding};
 use serde_json::json;

@@ -41,7 +41,7 @@ async fn a_cancelled_request_reveals_a_silent_connection() {
         silent.read_buf(&mut seen).await.unwrap();
     }
     tokio::time::pause();
-    // Without the cancellation, the first ping would come after five minutes.
+    // Cancelling the request triggers a ping that detects the dead upstream. The regular ping would come only after five minutes.
     timeout(Duration::from_secs(100), silent.read_to_end(&mut seen)).await.unwrap().unwrap();
 }
 

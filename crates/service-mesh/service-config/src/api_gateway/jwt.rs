@@ -57,7 +57,7 @@ pub(super) fn of_listener(listener: &ApiGatewayListener) -> impl Iterator<Item =
     both.chain(listener.access.iter().flat_map(jwts_of)).flat_map(|jwt| &jwt.providers).map(|p| &p.name)
 }
 
-/// The providers that an `api-gateway` or an `http-route` names.
+/// The names of the JWT providers that an `api-gateway` or `http-route` entry refers to.
 pub fn providers(entry: &ConfigEntry) -> Vec<&Str> {
     match &entry.body {
         EntryBody::ApiGateway(b) => b.listeners.iter().flat_map(of_listener).collect(),

@@ -148,7 +148,7 @@ impl TargetRef {
         if !peer.is_empty() {
             out.peer = peer.clone();
             out.datacenter = Str::default();
-            // A peer does not export its subsets.
+            // Clear the subset of a peer target, because peers do not export subsets.
             out.subset = Str::default();
         }
         out
@@ -168,7 +168,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
         }
     }
 
-    /// Adds all nodes and returns the key of the first.
+    /// Compiles all nodes of the discovery chain, and returns the key of the start node.
     fn start(&mut self) -> Result<Str, String> {
         match self.view.router(self.request.service) {
             Some(router) => self.route(router),

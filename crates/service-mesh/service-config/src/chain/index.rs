@@ -1,4 +1,4 @@
-//! Lookup in a list of entries.
+//! An index for looking up config entries in a list.
 
 use crate::{sameness, view::Entries};
 use std::{collections::BTreeMap, sync::Arc};

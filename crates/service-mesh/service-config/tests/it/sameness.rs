@@ -63,12 +63,12 @@ fn a_resolver_fails_over_or_redirects_to_a_group() {
     let redirect = resolver(json!({ "Redirect": { "SamenessGroup": "all" } }));
     assert_eq!(targets(&[group(false, false), failover.clone()]), [LOCAL, WEST, STANDBY]);
     assert_eq!(targets(&[group(false, false), redirect.clone()]), [WEST, STANDBY]);
-    // The other partition redirects to its own group, which leads back here.
+    // The `standby` partition redirects to its own sameness group, which leads back to the `default` partition.
     let theirs = resolver(json!({ "Partition": "standby", "Redirect": { "SamenessGroup": "all" } }));
     let back = json!({ "Partition": "standby", "Members": [{ "Partition": "default" }] });
     let all = [group(false, true), redirect.clone(), theirs, entry("sameness-group", "all", back)];
     assert_eq!(targets(&all), [LOCAL, WEST, STANDBY]);
-    // A secondary datacenter has the resolver without the group.
+    // Resolvers are replicated but sameness groups are not, so a secondary datacenter may lack the group.
     assert_eq!((targets(&[failover]), targets(&[redirect])), (vec![LOCAL.into()], vec![LOCAL.into()]));
 }
 

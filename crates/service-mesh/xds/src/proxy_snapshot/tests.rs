@@ -10,7 +10,7 @@ use types::{
     record::NodeService,
 };
 
-/// Issues certificates only if they have no host names.
+/// A fake agent that issues leaf certificates only if no extra host names are requested.
 struct NoHosts;
 
 impl Agent for NoHosts {

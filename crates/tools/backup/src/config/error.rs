@@ -37,13 +37,13 @@ pub enum ConfigError {
     /// A key is not recognized.
     #[error("{origin}: unknown key")]
     UnknownKey {
-        /// `file:line: key`.
+        /// Where the setting was given, as `file:line: key`.
         origin: String,
     },
     /// A value is invalid, alone or together with another.
     #[error("{origin}: {reason}")]
     Invalid {
-        /// `file:line: key`, a flag or an environment variable.
+        /// Where the value was given: `file:line: key`, a flag or an environment variable.
         origin: String,
         /// Why the value is invalid.
         reason: String,

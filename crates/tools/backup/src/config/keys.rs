@@ -1,13 +1,13 @@
 //! Every setting, with its key in a file and its flag.
 
-/// The blocks that describe a destination.
+/// The names of the config blocks that each define a backup destination.
 pub(super) const STORAGE: [&str; 4] = [LOCAL, AWS, AZURE, GOOGLE];
 pub(super) const LOCAL: &str = "local_storage";
 pub(super) const AWS: &str = "aws_storage";
 pub(super) const AZURE: &str = "azure_blob_storage";
 pub(super) const GOOGLE: &str = "google_storage";
 
-/// One setting.
+/// The definition of a snapshot agent setting: its config file key and its flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     /// The enclosing block within `snapshot_agent`; empty for a key directly in `snapshot_agent`.

@@ -25,13 +25,13 @@ pub struct Config {
     pub interval: Duration,
     /// The KV key of the leader election.
     pub lock_key: String,
-    /// The service to register.
+    /// The service name under which the snapshot agent registers itself.
     pub service: String,
     /// Where to serve metrics.
     pub metrics_addr: Option<SocketAddr>,
     /// Log output.
     pub log: LogConfig,
-    /// Settings that have no effect.
+    /// Warnings about settings that have no effect.
     pub warnings: Vec<String>,
     pub(crate) retain: usize,
     pub(crate) max_failures: u32,

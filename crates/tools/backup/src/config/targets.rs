@@ -39,7 +39,7 @@ pub(crate) struct Bucket {
     pub(crate) name: String,
     /// The endpoint URL, without a trailing slash.
     pub(crate) endpoint: String,
-    /// The prefix of all keys, or with `single_key` the key itself.
+    /// The prefix of the backups' object keys or, with `single_key`, the one key that every backup overwrites.
     pub(crate) path: Path,
     pub(crate) single_key: bool,
     pub(crate) provider: Provider,
@@ -47,7 +47,7 @@ pub(crate) struct Bucket {
 
 #[derive(Clone)]
 pub(crate) enum Provider {
-    /// `options` are `object_store`'s configuration keys and their values.
+    /// Amazon S3 or a compatible service. `options` holds `object_store` configuration keys and values.
     S3 {
         source: Box<AwsSource>,
         options: Options,

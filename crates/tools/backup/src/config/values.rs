@@ -16,7 +16,7 @@ pub(super) struct Values(BTreeMap<&'static str, Value>);
 struct Value {
     key: &'static Key,
     text: String,
-    /// `file:line: key`, or `-flag`.
+    /// Where the value was given: `file:line: key`, or `-flag`.
     origin: String,
 }
 

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 
 /// The multipart upload part size. Each destination buffers one part. The largest archive fits in S3's limit of 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
-/// Timeout for sending one part, and for a pause in a response.
+/// The timeout for sending one part of a multipart upload, and for a stalled response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);

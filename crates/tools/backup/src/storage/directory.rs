@@ -34,7 +34,7 @@ fn files<T>(directory: &Path, select: impl Fn(&str) -> Option<T>) -> io::Result<
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        // Another instance may delete a file meanwhile.
+        // Ignore metadata errors: another snapshot agent may delete a file during the listing.
         if let Some(selected) = entry.file_name().to_str().and_then(&select)
             && let Some(metadata) = entry.metadata().ok().filter(Metadata::is_file)
         {
@@ -86,7 +86,7 @@ pub(super) async fn put(directory: &Path, id: u64, archive: &Scratch) -> Result<
     for offset in (0..archive.size).step_by(CHUNK_BYTES) {
         file.write_all(&archive.read(offset, CHUNK_BYTES as u64).await?).await.map_err(&failed)?;
     }
-    // Only `flush` reports the failure of the last write.
+    // tokio writes files in the background, so only `flush` reports a failure of the last write.
     file.flush().await.map_err(&failed)?;
     file.sync_all().await.map_err(&failed)?;
     let directory = directory.to_owned();

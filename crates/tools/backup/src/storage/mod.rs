@@ -62,7 +62,7 @@ impl Storage {
         }
     }
 
-    /// Succeeds if the backup is already gone.
+    /// Deletes a backup. Succeeds if it is already gone.
     pub(crate) async fn delete(&self, id: u64) -> Result<(), String> {
         match self {
             Self::Directory(path) => directory::delete(path, id).await,

@@ -1,8 +1,8 @@
-//! Damages each field of each kind of object in turn.
+//! Tests the Gateway API planner on malformed objects, corrupting one field at a time.
 
 use super::{policies::extension, *};
 
-/// Two Gateways: `edge/gw` uses every kind, and `other/gw` shares no object with it.
+/// Builds two Gateways: `edge/gw` uses every resource kind, and `other/gw` shares no object with `edge/gw`.
 fn installation() -> World {
     let mut world = World::outside();
     world.ca();

@@ -1,4 +1,4 @@
-//! Certificates and statuses while a Gateway's pods are replaced.
+//! Tests certificate mounts and statuses during a rollout of a Gateway's pods.
 
 use super::*;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! A snapshot as JSON, which tests can edit freely. Each plan decodes it as the controller does.
+//! A cluster snapshot kept as JSON so that tests can edit it. It is decoded before each plan, as in the controller.
 
 use crate::{
     crd::Crd,

@@ -1,4 +1,4 @@
-//! The order of rules, gRPC matches and access rules.
+//! Tests route rule precedence, gRPC matches and access rules.
 
 use super::*;
 

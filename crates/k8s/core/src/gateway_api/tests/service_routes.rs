@@ -51,7 +51,7 @@ impl World {
         self.entries(ROUTER).pop().unwrap_or_default()
     }
 
-    /// Each route of the router as `[caller: ]path -> service or status`, and then the status for other requests.
+    /// Formats each `service-router` route as `[caller: ]path -> service or status`, then the status for unmatched requests.
     fn routes(&mut self) -> Vec<String> {
         let show = |route: &Value| {
             let (http, to) = (&route["Match"]["HTTP"], &route["Destination"]);

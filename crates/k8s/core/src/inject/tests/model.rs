@@ -188,7 +188,7 @@ fn admit_one(random: &mut Random) -> bool {
     if !namespace.accepts(&case.pod["spec"]) {
         return false;
     }
-    // The pod with exactly the resources of the chart and the annotations.
+    // Build the pod as it would be with the requests and limits from the chart and annotations, unadjusted.
     let mut configured = case.admitted().0;
     for init in configured["spec"]["initContainers"]
         .as_array_mut()

@@ -12,7 +12,7 @@ const NAMESPACES: [&str; 4] = ["default", "shop", "*", "no/name"];
 
 struct World {
     random: Random,
-    /// Whether requests fail and users act in the middle of a pass.
+    /// Whether to inject request failures and concurrent user edits during reconciliation.
     faults: bool,
     clock: u64,
     crd: Value,
@@ -131,7 +131,7 @@ impl World {
         true
     }
 
-    /// One pass of the controller over a namespace.
+    /// Reconciles one namespace as the controller does.
     fn pass(&mut self, namespace: &str) {
         let Some(cache) = &self.resources.cache else { return };
         let kind = Kind::named("ServiceIntentions").unwrap();

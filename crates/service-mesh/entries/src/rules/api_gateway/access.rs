@@ -1,4 +1,4 @@
-//! The `Access` lists of listeners and rules.
+//! Validates the `Access` lists of API gateway listeners and route rules.
 
 use crate::{
     intentions::admission,

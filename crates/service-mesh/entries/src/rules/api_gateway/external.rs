@@ -1,4 +1,4 @@
-//! The `ExternalServices` of routes.
+//! Validates the `ExternalServices` of API gateway routes.
 
 use crate::{
     fields::is_hostname,

@@ -25,7 +25,7 @@ pub(super) fn within(path: &str, checked: Checked) -> Checked {
     checked.map_err(|why| format!("{path}.{why}").into())
 }
 
-/// `inherited` is the load balancer that applies if the policy has none.
+/// Validates a destination policy. `inherited` is the load balancer that applies if the policy sets none.
 pub(super) fn check(p: &DestinationPolicy, inherited: Option<&LoadBalancer>) -> Checked {
     duration("ConnectTimeout", p.connect_timeout)?;
     within("Limits", p.limits.iter().try_for_each(limits))?;

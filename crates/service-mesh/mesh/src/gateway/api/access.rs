@@ -68,7 +68,7 @@ impl Gateway<'_> {
 }
 
 impl Guard<'_> {
-    /// Whether any request may be denied.
+    /// Whether the listener or its routes have any JWT requirement or access rule.
     fn is_active(&self) -> bool {
         self.has_tokens || self.has_access
     }

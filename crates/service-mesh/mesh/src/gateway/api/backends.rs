@@ -31,7 +31,7 @@ pub(super) const UNRESOLVED: &str = "unresolved~";
 pub(super) struct Served {
     pub(super) chain: Chain,
     pub(super) http2: bool,
-    /// The cluster of each placeholder.
+    /// Maps each placeholder service in `chain` to the cluster of the backend that it stands for.
     placeholders: BTreeMap<Str, String>,
 }
 
@@ -202,7 +202,7 @@ impl Gateway<'_> {
         }
     }
 
-    /// Adds the cluster of a chain that leads straight to one target, and returns its name.
+    /// Adds the cluster of a discovery chain that has no router or splitter, and returns the cluster's name.
     fn add_single(&self, out: &mut Resources, chain: &Chain) -> String {
         let Some(Node::Resolver(resolver)) = chain.nodes.get(&chain.start) else {
             return UNRESOLVED.to_owned();

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::entry::{ConfigEntry, TcpRoute, TcpService};
 
 impl Gateway<'_> {
-    /// The filter chains of a listener with one route.
+    /// The filter chains of a TCP listener that sends all connections to a single TCP route, without SNI matching.
     pub(super) fn connections(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Chains>, String> {
         let routes = self.referenced.tcp_routes().filter(|(_, route)| route.server_names.is_empty());
         let bound: Vec<_> = routes.filter(|(e, r)| self.is_bound(e, &r.parents, port)).collect();

@@ -65,7 +65,7 @@ impl Referenced {
         })
     }
 
-    /// The certificate of the kind [`INLINE`] or [`FILES`].
+    /// Looks up a certificate config entry by name. `kind` is [`INLINE`] or [`FILES`].
     pub(super) fn certificate(&self, owner: &Tenancy, kind: &str, name: &str) -> Option<&Certificate> {
         let name = types::names::fold(name);
         let mut named = self.0.iter().filter(|e| e.tenancy == *owner && types::names::fold(&e.name) == name);

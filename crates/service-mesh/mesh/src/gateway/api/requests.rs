@@ -75,7 +75,7 @@ impl Gateway<'_> {
         out
     }
 
-    /// The filter chains of a listener; `None` if it has no rule, or while its JWT providers are not known.
+    /// The filter chains of an HTTP listener; `None` if no route rule is attached, or until its JWT providers have been fetched.
     pub(super) fn requests(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Chains>, String> {
         let (listener, rules, match_all) = (port.listener, self.rules(port), HttpMatch::default());
         let required: Vec<_> = rules.iter().map(|rule| &rule.required).collect();

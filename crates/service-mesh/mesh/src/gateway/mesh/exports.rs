@@ -32,13 +32,13 @@ const PREFIX: &str = "exported~";
 
 pub(super) struct Exports<'a> {
     pub(super) gateway: &'a Gateway<'a>,
-    /// The default namespace of the partition.
+    /// The gateway's partition, as the tenancy of its default namespace.
     pub(super) partition: &'a Tenancy,
     pub(super) roots: &'a CaRoots,
     pub(super) mesh: Option<&'a Mesh>,
 }
 
-/// The filter chains that exports add to each listener, by server name.
+/// The filter chains of exported services, by SNI. They are added to each listener of the mesh gateway.
 type Exported = BTreeMap<String, FilterChain>;
 
 impl Exports<'_> {

@@ -18,7 +18,7 @@ use types::{
 };
 
 impl Gateway<'_> {
-    /// Adds a cluster for each imported service, which the catch-all chain finds by its server name.
+    /// Adds a cluster for each service imported from a peer. The catch-all filter chain selects the cluster by SNI.
     pub(super) fn add_imports(&self, out: &mut Resources, partition: &Tenancy, peers: &[Peer]) {
         for row in peers::imports(self.inputs, partition.partition()) {
             let Some(peer) = peers::named(peers, row.peer.as_str()) else { continue };

@@ -32,7 +32,7 @@ fn service(sources: Json, default: bool, trusted_hops: u32) -> Access {
     of_service(chain, &Tenancy::default(), default, &issuers(), &entries::intentions::all(&entries))
 }
 
-/// `call` has headers, `path`, `client` and the `claims` of a token. The connection is from 10.0.0.1.
+/// Whether `plan` allows a call from 10.0.0.1. `call` gives the request's headers, `path`, `client` and JWT `claims`.
 fn allows(plan: &Access, id: Option<&str>, call: &Json) -> bool {
     let header = |name: &'static str| call[name].as_str().map_or(("", ""), |value| (name, value));
     let tokens = Vec::from_iter(call.get("claims").map(|claims| ("Okta".into(), claims.clone())));
@@ -61,7 +61,7 @@ fn signed(role: Json) -> Json {
     json!({ "claims": { "iss": "issuer", "role": role } })
 }
 
-/// Whether the conditions match in an allow, in a deny, in the `Not` of an allow and in the `Not` of a deny.
+/// Whether `conditions` match `call` in four positions: an allow permission, a deny permission, and the `Not` of each.
 fn matches(conditions: &Json, hops: Option<u32>, call: &Json) -> [bool; 4] {
     let decide = |permissions| allows(&gateway(&permissions, hops), None, call);
     let (not, others) = (json!({ "Not": [conditions] }), json!({ "Action": "allow" }));

@@ -16,7 +16,7 @@ pub(crate) fn of_instance(node: Option<&Node>, service: &NodeService) -> Localit
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Rank {
     pub(crate) priority: usize,
-    /// The locality pattern of the group and its weight within the priority.
+    /// The locality pattern that the instance's group matches, and the group's weight within its priority level.
     pub(crate) share: Option<(Str, u32)>,
 }
 

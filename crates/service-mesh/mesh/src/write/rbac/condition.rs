@@ -26,7 +26,7 @@ pub(super) const PRINCIPALS: Operators =
 pub(super) const PERMISSIONS: Operators =
     Operators { and: "and_rules", or: "or_rules", not: "not_rule", operands: "rules" };
 
-/// An object that takes ownership of its values, which `json!` would copy.
+/// Builds a JSON object by moving its values in; `json!` would copy them.
 pub(super) fn object<const N: usize>(fields: [(&str, Json); N]) -> Json {
     Json::Object(Map::from_iter(fields.map(|(key, value)| (key.to_owned(), value))))
 }

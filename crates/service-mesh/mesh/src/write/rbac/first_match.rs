@@ -12,11 +12,11 @@ use std::{
 pub(super) struct Rule {
     pub(super) matches: Condition,
     pub(super) result: bool,
-    /// Two rules can match the same request only if the scope of one is a prefix of the other's.
+    /// A key for detecting overlap: two rules can match the same request only if one's key is a prefix of the other's.
     pub(super) scope: String,
 }
 
-/// The result of the first rule that matches, or false if none does.
+/// Builds a condition that evaluates to the result of the first matching rule, or to false if no rule matches.
 pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
     // To reduce the number of runs, move a rule to the front unless it overlaps an earlier rule with the opposite result.
     let mut earlier = [Scopes::default(), Scopes::default()];
@@ -48,7 +48,7 @@ fn combine(runs: &[&[Rule]], default: bool, disjunction: bool) -> Condition {
     }
 }
 
-/// A set of scopes in which none is a prefix of another.
+/// A prefix-free set of `Rule::scope` keys, for finding rules that may match the same request.
 #[derive(Default)]
 struct Scopes(BTreeSet<String>);
 

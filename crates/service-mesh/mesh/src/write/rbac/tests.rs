@@ -255,7 +255,7 @@ fn the_jwt_of_an_entry_applies_beside_permissions() {
 
 #[test]
 fn rules_grow_with_the_number_of_permissions() {
-    // Regular expressions may all overlap, so their order has to be kept.
+    // Any two regular expressions may match the same path, so `PathRegex` permissions cannot be reordered.
     for (kind, actions, most) in [
         ("PathRegex", ["allow", "allow"], 1),
         ("PathExact", ["deny", "allow"], 1),

@@ -8,7 +8,7 @@ use types::{Str, Tenancy, names::fold};
 /// Describes a chain feature that is not allowed in an exported service.
 type Violation = Option<&'static str>;
 
-/// Checks chains of one unchanging set of entries, visiting shared splitters and resolvers once.
+/// Validates the discovery chains of exported services. It caches results, so the config entries must not change meanwhile.
 #[derive(Default)]
 pub struct ExportValidator {
     splitters: BTreeMap<(Tenancy, Str), Violation>,
@@ -106,7 +106,7 @@ impl ExportValidator {
             return *known;
         }
         let ((target, resolver), _) = compiler.locate(target_ref.clone()).ok()?;
-        // Failover to peers and partitions is allowed: it serves local callers, and the gateway ignores it.
+        // An exported service may fail over to peers and partitions: only local callers use that failover, not the mesh gateway.
         let failover =
             target.failover(resolver).map(|f| compiler.target_refs(&target, f)).unwrap_or_default();
         let violation = if !target.peer.is_empty() {

@@ -1,8 +1,8 @@
-//! The policy that applies to a target.
+//! Computes the effective destination policy of a discovery chain target.
 
 use types::entry::{DestinationPolicy, PrioritizeByLocality, ProxyDefaults, ServiceResolver, Span};
 
-/// The policy of a service or subset: each block from the subset's policy, else the resolver's, else the defaults.
+/// Merges the destination policy of a service or subset, block by block. Precedence: subset, resolver, `proxy-defaults`.
 pub fn effective_policy(
     defaults: Option<&ProxyDefaults>,
     resolver: Option<&ServiceResolver>,
@@ -10,7 +10,7 @@ pub fn effective_policy(
 ) -> DestinationPolicy {
     let mut out = defaults.and_then(|d| d.destination_defaults.as_deref()).cloned().unwrap_or_default();
     let Some(resolver) = resolver else { return out };
-    // The resolver's own fields are more specific than the defaults.
+    // The resolver's top-level fields override the policy from `proxy-defaults`, so clear the inherited values.
     if resolver.connect_timeout.0 > 0 {
         out.connect_timeout = Span(0);
     }

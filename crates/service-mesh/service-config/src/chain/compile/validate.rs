@@ -12,7 +12,7 @@ pub const CHAIN_BYTES_MAX: usize = 8 << 20;
 /// Estimated size of a destination or a header modification, without its text.
 const ITEM_BYTES: usize = 64;
 
-/// Size of a chain with nested splitters expanded, before equal shares are merged.
+/// The size of a discovery chain with nested splitters expanded, before duplicate splits are merged.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Size {
     /// The number of splits in the largest splitter.
@@ -23,7 +23,7 @@ pub struct Size {
     depth: usize,
 }
 
-/// Validates chains of one unchanging set of entries.
+/// Validates discovery chains. It caches results, so the config entries must not change between calls.
 #[derive(Default)]
 pub struct Validator {
     splitters: BTreeMap<(Tenancy, Str), Size>,
@@ -31,7 +31,7 @@ pub struct Validator {
 }
 
 impl Validator {
-    /// Succeeds exactly when [`compile`] does.
+    /// Validates the discovery chain of `service`. Succeeds exactly when [`compile`] would.
     ///
     /// # Errors
     /// The error of [`compile`].

@@ -87,7 +87,7 @@ impl Lines {
         Self { text: format!("{title}:\n"), indent: 3, width }
     }
 
-    /// Starts with an object's ID and name. In a list, the name is the title.
+    /// Starts the output for an ACL object with its ID and name. In a list, the name becomes the heading.
     pub(super) fn named(id: &str, name: &str, in_list: bool) -> Self {
         let mut lines = if in_list { Self::below(name, LABELS) } else { Self::new(LABELS) };
         lines.label("ID", id);

@@ -7,7 +7,7 @@ use types::peering::TrustBundle;
 
 const WEST: &str = "west.consul";
 
-/// Each field is set in about one of four objects.
+/// Generates JSON objects in which each field of `choices` is set with probability 1/4.
 fn fields(choices: Vec<(&'static str, Json)>) -> impl Strategy<Value = Json> {
     let one = |(key, values): (&'static str, Json)| {
         option::weighted(0.25, select(values.as_array().unwrap().clone()))
