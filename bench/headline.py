@@ -8,7 +8,7 @@ import matplotlib.pyplot as plt
 
 ROOT = Path(__file__).resolve().parent.parent
 
-# Scenario and figure as the benchmark prints them, then the label and unit for the manual.
+# Each entry holds a scenario and a figure as the benchmark prints them, then their label and unit in the manual.
 HEADLINES = [
     ("T1 default", "per s", "KV reads, 1 server", "/s"),
     ("ACL kv", "per s", "KV reads with ACLs, 1,000 tokens", "/s"),
@@ -66,7 +66,7 @@ BASELINE_RATIO = 9
 
 
 class Row(NamedTuple):
-    """One headline. A ratio above 1 favours Praetor."""
+    """One row of the comparison table. A ratio above 1 favours Praetor."""
 
     label: str
     praetor: str
@@ -76,24 +76,24 @@ class Row(NamedTuple):
 
 
 def rounded(value: str | float) -> str:
-    """Three significant digits, with thousands separators."""
+    """Formats a number with three significant digits and thousands separators."""
     return f"{float(f'{float(value):.3g}'):,.10g}"
 
 
 def with_ratio(results: str, column: int) -> dict[tuple[str, str], list[str]]:
-    """The cells of the rows that have a ratio in `column`, by scenario and figure."""
+    """Parses the results table. Returns the cells of each row that has a ratio in `column`, keyed by scenario and figure."""
     table = [line.strip("| ").split(" | ") for line in results.splitlines() if line.startswith("| ")]
     return {(cells[0], cells[2]): cells for cells in table if len(cells) > column and re.match(r"[\d.]+x", cells[column])}
 
 
 def headlines(results: str, program: str) -> list[Row]:
-    """Selects the headline rows that compare Praetor with `program`. Consul must have all of them."""
+    """Selects the headline rows that compare Praetor with `program`. For Consul, a missing row is an error."""
     column = COLUMNS[program]
     measured = with_ratio(results, column + 1)
     rows = []
     for scenario, figure, label, unit in HEADLINES:
         if cells := measured.get((scenario, figure)):
-            # A median may be followed by its range.
+            # Take the first word of each cell, because the median may be followed by its range.
             ours, theirs = (rounded(cells[i].split()[0]) + unit for i in (3, column))
             ratio, *bounds = (round(float(number), 1) for number in re.findall(r"[\d.]+", cells[column + 1]))
             spread = " to ".join(map(rounded, bounds)) if len(set(bounds)) > 1 else ""
@@ -133,7 +133,7 @@ def summary(rows: list[Row]) -> str:
 
 
 def releases() -> str:
-    """The rows that compare this release with the last one, and with itself."""
+    """Builds the table rows that compare this release with the previous one and, to show the noise, with itself."""
     last, same = (with_ratio((ROOT / f"bench/results/{name}.md").read_text(), BASELINE_RATIO) for name in ("baseline", "noise"))
     lines = []
     for scenario, figure, label, _ in HEADLINES + WATCHER_RATES:

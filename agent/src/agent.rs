@@ -66,7 +66,7 @@ pub(crate) struct Milestones {
 }
 
 impl Agent {
-    /// `Reader` and `Writer` of this agent.
+    /// Returns the RPC service, which implements `Reader` and `Writer` for this agent.
     pub fn service(&self) -> &Arc<Service> {
         &self.service
     }

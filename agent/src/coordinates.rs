@@ -14,7 +14,7 @@ use types::{
 
 /// Target rate of updates per second, across all agents of a datacenter.
 const RATE_TARGET: f64 = 64.0;
-/// Shortest time between two updates of one agent.
+/// Minimum interval between two network coordinate updates from the same agent.
 const INTERVAL_MIN: Duration = Duration::from_secs(15);
 /// How long a server buffers updates before writing them.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const BATCH: usize = 128;
 /// Maximum buffered rows. Excess updates are dropped, since agents resend them periodically.
 const PENDING_MAX: usize = 5 * BATCH;
 
-/// Updates that wait to be written.
+/// Network coordinate updates that have been received but not yet written to Raft.
 #[derive(Default)]
 pub struct Gathered(Mutex<BTreeMap<(Str, Str, Str), CoordinateRow>>);
 

@@ -36,9 +36,9 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 struct CertRequester {
     /// The agent's name, datacenter and partition.
     node: NodeSettings,
-    /// `auto_encrypt.dns_san`
+    /// Additional DNS SANs, from `auto_encrypt.dns_san`.
     dns_names: Vec<Str>,
-    /// `auto_encrypt.ip_san`
+    /// Additional IP SANs, from `auto_encrypt.ip_san`.
     addresses: Vec<IpAddr>,
     /// Servers discovered through gossip.
     servers: Arc<ServerList>,
@@ -72,7 +72,7 @@ pub(crate) fn start(base: &Arc<Base>, connections: &Connections, service: &Arc<S
 }
 
 impl CertRequester {
-    /// Gets a certificate as soon as a server is known, and a new one before it expires or when servers refuse it.
+    /// Spawns a task that requests a certificate once a server is known, and renews it before expiry or when servers reject it.
     fn start(self, seed: RngSeed, tasks: &Tasks) {
         let stop = tasks.shutdown().clone();
         tasks.spawn_critical("auto_encrypt", async move {

@@ -15,7 +15,7 @@ use types::{Str, codec, event::UserEvent, record::NodeService};
 const KEPT: usize = 256;
 /// The name of remote execution events, which are excluded from the event list.
 const REMOTE_EXEC: &str = "_rexec";
-/// How long an agent waits for its own event, which gossip drops when its queue is full.
+/// How long an agent waits to receive a user event that it fired itself. Gossip drops events when its queue is full.
 const OWN_EVENT_WAIT: Duration = Duration::from_secs(2);
 
 /// The most recent events whose filters matched this agent.
@@ -126,7 +126,7 @@ impl EventHandler {
                 return;
             }
         };
-        // A client that is changing pools can receive an event in both.
+        // Skip duplicates: a client that is moving between two gossip pools can receive the same event in both.
         if self.events.processed.borrow().contains(&event.id) {
             return;
         }

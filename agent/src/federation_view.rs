@@ -1,4 +1,4 @@
-//! How this server sees the other datacenters, for operators.
+//! Reports the status of the other federated datacenters, as this server sees it, to operators.
 
 use crate::{base::Base, server::Server};
 use membership::GossipPools;

@@ -85,7 +85,7 @@ pub(crate) async fn start(
     }
 }
 
-/// Which pool to join, and how long to try.
+/// The gossip pool to join, with the retry interval and the retry limit.
 #[derive(Clone, Copy)]
 struct Plan {
     pool: gossip_driver::Pool,
@@ -146,7 +146,7 @@ fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], 
     });
 }
 
-/// Joins one pool through the entries of a join list.
+/// Joins one gossip pool by contacting the configured join targets.
 struct Joiner {
     gossip: GossipPools,
     pool: gossip_driver::Pool,

@@ -49,7 +49,7 @@ impl Listeners {
     }
 }
 
-/// One UDP loop for each core that the process may use.
+/// Returns the number of UDP receive loops for DNS: one per available core, up to 8.
 fn dns_loops() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).min(8)
 }
@@ -98,7 +98,7 @@ enum Bound {
     Unix(UnixListener),
 }
 
-/// Listeners of one API; a wildcard address gets one for each address family.
+/// Binds the listeners of one API. A wildcard address gets one listener per address family.
 fn bind_all(
     what: &'static str,
     listen_addrs: &[ListenAddr],
@@ -161,7 +161,7 @@ pub(crate) fn socket_mode(settings: &UnixSocketSettings) -> io::Result<Option<u3
     })
 }
 
-/// The user and group of Unix sockets, where they are configured.
+/// Resolves the configured owner of Unix sockets to a user ID and a group ID. Each is `None` if not configured.
 pub(crate) fn socket_owner(settings: &UnixSocketSettings) -> io::Result<(Option<u32>, Option<u32>)> {
     let bad = |what: &str, text: &str| {
         io::Error::new(io::ErrorKind::InvalidInput, format!("unix_sockets.{what}: {text:?} is not known"))

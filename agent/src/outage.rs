@@ -26,7 +26,7 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    /// `changes` signals changes of the pool's members.
+    /// Creates the outage detector. `changes` signals membership changes in the gossip pool.
     pub(crate) fn new(changes: watch::Receiver<u64>, rng: &mut impl Rng) -> Self {
         Self { changes, grace: GRACE.mul_f64(rng.random_range(1.0..2.0)), next: None }
     }
@@ -46,13 +46,13 @@ impl Outage {
         }
     }
 
-    /// Schedules the next search, in case the outage lasts.
+    /// Schedules the next search for servers, in case the outage continues.
     pub(crate) fn repeat_after(&mut self, interval: Duration) {
         self.next = Some(Instant::now() + interval.max(INTERVAL_MIN));
     }
 }
 
-/// Whether a client agent has no live server, and has not left.
+/// Whether a client agent is still a live gossip member but knows no live server.
 pub(crate) fn has_lost_servers(members: &Members, datacenter: &str) -> bool {
     members.pool().local_member().status == MemberStatus::Alive
         && members.servers(datacenter).iter().all(|server| server.status != MemberStatus::Alive)

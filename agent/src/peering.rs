@@ -1,4 +1,4 @@
-//! Connects cluster peering to a server.
+//! Wires cluster peering into a server agent.
 
 use crate::{base::Base, grpc_services, server::Server};
 use authority::PeeringLeaf;

@@ -29,7 +29,7 @@ impl PidFile {
         }
     }
 
-    /// Writes the file as soon as the disk allows, if it is not written yet.
+    /// If the first write of the PID file failed, retries it in the background until it succeeds.
     pub(crate) fn keep_trying(&mut self, tasks: &Tasks) {
         let Some(error) = self.failure.take() else { return };
         let (path, shutdown, queue) = (self.path.clone(), tasks.shutdown().clone(), disk::Queue::default());

@@ -58,7 +58,7 @@ fn refused(config: &RuntimeConfig, key: &str, why: impl Display) -> StartError {
 
 /// Checks that the agent's name and tags fit into the record that it gossips in each pool.
 fn member_records(config: &RuntimeConfig) -> Result<(), StartError> {
-    // All node IDs have the same size.
+    // The nil UUID can stand in for the real node ID, because only its length matters here.
     let member = convert::membership(config, &uuid::Uuid::nil().to_string().into());
     let wan = config.net.serf_wan_advertise.filter(|_| config.server);
     for (name, pool, address) in

@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between requests to the leader.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Starts the task, which ends when the server is ready.
+/// Spawns the task that tracks the server's startup. The task ends once the server is ready.
 pub(crate) fn start(base: &Arc<Base>, server: &Server, pool: &Pool, readiness: Arc<Readiness>) {
     let startup = Startup { base: base.clone(), server: server.clone(), pool: pool.clone(), readiness };
     base.tasks.spawn("readiness", async move {

@@ -55,7 +55,7 @@ struct Call {
 struct Job {
     /// A shell command.
     command: String,
-    /// Program and arguments.
+    /// The program to run, followed by its arguments.
     args: Vec<String>,
     /// A base64-encoded script.
     script: Option<String>,

@@ -13,7 +13,7 @@ pub(crate) struct Requests {
     /// The reader for the agent's interfaces. On a client agent it also records RPC metrics.
     pub(crate) query: Arc<dyn Reader>,
     pub(crate) submit: Arc<dyn Writer>,
-    /// The certificate authority, on a server.
+    /// The certificate authority; `None` on a client agent.
     pub(crate) authority: Option<Arc<CertificateAuthority>>,
     pub(crate) renewals: Arc<Renewals>,
     pub(crate) readiness: Arc<Readiness>,

@@ -35,13 +35,13 @@ pub(crate) struct AgentServerTasks {
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) datacenters: Arc<Datacenters>,
     pub(crate) coordinate_updates: Arc<Gathered>,
-    /// `None` on a client agent.
+    /// The server's components; `None` on a client agent.
     pub(crate) server: Option<Server>,
     /// Weak to avoid a cycle: `Peerings` holds the RPC service, which holds this struct.
     pub(crate) peerings: Weak<Peerings>,
-    /// `None` on a client agent.
+    /// Handles ACL logins; `None` on a client agent.
     pub(crate) logins: Option<Logins>,
-    /// `None` unless `auto_config.authorization` is enabled.
+    /// Serves `auto_config` requests; `None` unless `auto_config.authorization` is enabled.
     pub(crate) auto_config: Option<auto_config::Issuer>,
 }
 

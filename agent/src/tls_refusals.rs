@@ -10,7 +10,7 @@ use tokio::{
 /// Backoff during which certificate rejections are ignored after a renewal. It doubles while the rejections persist.
 const PAUSE: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 
-/// The failed TLS handshakes with servers, rate-limited.
+/// A rate-limited source of notifications that a TLS handshake with a server has failed.
 pub(crate) struct TlsRefusals {
     failures: watch::Receiver<()>,
     backoff: Backoff,

@@ -152,7 +152,7 @@ fn read(path: &Path) -> io::Result<Vec<(Kind, &'static str, SecretToken)>> {
     Ok(KINDS.into_iter().filter_map(lookup).collect())
 }
 
-/// Replaces one token in the file.
+/// Replaces the token of the given kind in the file of persisted agent tokens.
 fn save(path: &Path, kind: Kind, token: &SecretToken, waiter: &disk::Waiter) -> io::Result<()> {
     let mut persisted: BTreeMap<&str, String> =
         read(path)?.into_iter().map(|(_, name, token)| (name, token.expose().to_owned())).collect();

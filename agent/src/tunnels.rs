@@ -9,7 +9,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 /// The default mesh gateway port, used when an auto-join provider returns none.
 const GATEWAY_PORT: u16 = 8443;
-/// Shortest `primary_gateways_interval`.
+/// Lower bound for the `primary_gateways_interval` setting.
 const DISCOVERY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The dialer for outbound tunnels to other datacenters, and the receiver of inbound ones.
@@ -64,7 +64,7 @@ fn fixed_gateways(targets: &Targets) -> Result<Vec<Endpoint>, StartError> {
     parsed.map_err(|reason| StartError::Setting(format!("primary_gateways: {reason}")))
 }
 
-/// Repeats the auto-join queries of `primary_gateways` whenever no gateway from the catalog carries a tunnel to the primary.
+/// Reruns the auto-join queries in `primary_gateways` whenever no mesh gateway from the catalog reaches the primary datacenter.
 pub(crate) fn discover_gateways(base: &Base, dialer: Arc<Dialer>) {
     let config = base.config.load_full();
     let targets = Targets::new(&config.join.primary_gateways);

@@ -11,7 +11,7 @@ pub struct World {
     pub net: Arc<dyn Net>,
     /// Wall time.
     pub clock: Arc<dyn WallClock>,
-    /// Root of all randomness.
+    /// The seed from which all of the agent's random number generators are derived.
     pub seed: RngSeed,
     /// Log output.
     pub logs: Logs,

@@ -69,7 +69,7 @@ fn history(script: Script, seed: u64) -> History {
 fn sweep(script: Script) -> (u64, Marks) {
     let first = env("PRAETOR_SIM_SEED").or(env("PRAETOR_SIM_FIRST_SEED")).unwrap_or(1);
     let count = env("PRAETOR_SIM_SEED").map_or(env("PRAETOR_SIM_SEEDS").unwrap_or(10), |_| 1);
-    // Histories differ in length, so each thread takes the next seed when it is free.
+    // Simulation runs differ in length, so the threads take seeds from a shared queue instead of fixed ranges.
     let (seeds, marks, failed) =
         (Mutex::new(first..first + count), Mutex::new(Marks::new()), Mutex::new(Vec::new()));
     let run = |seed| {

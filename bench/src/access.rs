@@ -24,7 +24,7 @@ const REVOCATIONS: usize = 201;
 const LIMIT: Duration = Duration::from_secs(300);
 const READER: &str = r#"key_prefix "bench/" { policy = "read" } service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
 
-/// The token of a client.
+/// Returns the ACL token secret of the benchmark client with the given number.
 pub fn secret(client: u64) -> String {
     format!("{client:08x}-0000-4000-8000-000000000001")
 }
@@ -37,7 +37,7 @@ pub fn with(method: &str, path: &str, body: &[u8], token: &str) -> Vec<u8> {
     [&request[..line], header.as_bytes(), &request[line..]].concat()
 }
 
-/// Writes with the management token.
+/// Sends a PUT request with the management token.
 pub fn manage(to: &Agent, path: &str, body: &serde_json::Value) -> Result<()> {
     let (status, text) =
         http::once(to.http, "PUT", &format!("{path}?token={ROOT}"), body.to_string().as_bytes())?;
@@ -83,9 +83,9 @@ pub fn create_tokens(agent: &Agent, count: u64) -> Result<load::Measured> {
 /// The kind of read to measure.
 #[derive(Clone, Copy)]
 pub enum Read {
-    /// One of 10,000 keys.
+    /// A read of one of 10,000 KV keys.
     Key,
-    /// The health of ten instances.
+    /// A health query for a service with ten instances.
     Health,
     /// The addresses of ten instances, over DNS.
     Dns,

@@ -18,7 +18,7 @@ use std::{
 };
 
 const BATCH: u64 = 50;
-/// A prime, which spreads consecutive writes over the keys.
+/// The step between the keys of consecutive writes. It is prime, so the writes spread over all keys.
 pub const STRIDE: u64 = 7919;
 
 /// Measures writes to one of `keys` keys, each until the watcher receives it. The watcher falls back to a blocking query if the program

@@ -35,7 +35,7 @@ impl Drop for Agent {
     }
 }
 
-/// Free TCP ports on `ip`.
+/// Finds `n` unused TCP ports on `ip`.
 pub fn ports(ip: &str, n: usize) -> Result<Vec<u16>> {
     let held: Vec<TcpListener> = (0..n).map(|_| TcpListener::bind((ip, 0))).collect::<Result<_, _>>()?;
     held.iter().map(|l| Ok(l.local_addr()?.port())).collect()
@@ -47,7 +47,7 @@ pub struct Plan {
     pub ip: String,
     /// Whether the agent is a server.
     pub server: bool,
-    /// `bootstrap_expect`.
+    /// The agent's `bootstrap_expect` setting.
     pub expect: u32,
     /// Gossip addresses to join.
     pub join: Vec<SocketAddr>,

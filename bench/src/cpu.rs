@@ -18,7 +18,7 @@ pub fn migrate(pid: u32, core: usize) -> Result<()> {
     for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
         let id = Pid::from_raw(thread?.file_name().to_string_lossy().parse()?).context("thread ID")?;
         match rustix::thread::sched_setaffinity(Some(id), &set) {
-            // The thread may have ended.
+            // `ESRCH` means that the thread has exited since it was listed.
             Ok(()) | Err(rustix::io::Errno::SRCH) => {}
             Err(error) => {
                 return Err(error).with_context(|| format!("cannot move process {pid} to core {core}"));
@@ -67,7 +67,7 @@ impl Stopwatch {
         Ok(Self { pid, by_thread })
     }
 
-    /// CPU time since the start.
+    /// Returns the CPU time that has been used since this measurement started.
     pub fn elapsed(&self) -> Result<Duration> {
         let since = |(id, now): (&OsString, &u64)| now - self.by_thread.get(id).unwrap_or(&0);
         Ok(Duration::from_nanos(Self::start(self.pid)?.by_thread.iter().map(since).sum()))

@@ -23,7 +23,7 @@ const KILLED: usize = 5;
 const KILLS: usize = 10;
 const CONSUL_KILLS: usize = 2;
 const LIMIT: Duration = Duration::from_secs(120);
-/// Member states in the HTTP API.
+/// Numeric gossip member statuses, as the HTTP API reports them.
 const ALIVE: u64 = 1;
 const FAILED: u64 = 4;
 
@@ -111,7 +111,7 @@ fn all_see<'a>(agents: impl Iterator<Item = &'a Agent>, status: u64, count: usiz
     Ok(())
 }
 
-/// The logs of all agents. Unlike polling, they show even the briefest false alarm.
+/// The logs of all agents. Unlike polling, they reveal every live member that was declared failed, however briefly.
 struct Logs {
     dir: tempfile::TempDir,
     /// How many bytes of each file have been checked.

@@ -26,7 +26,7 @@ use tokio::{net::TcpStream, task::JoinSet};
 const KEYS: u32 = 10_000;
 const STARTUP: Duration = Duration::from_secs(60);
 
-/// A KV load.
+/// The parameters of a KV benchmark against etcd.
 #[derive(Clone, Copy)]
 pub struct Scenario {
     members: usize,
@@ -36,7 +36,7 @@ pub struct Scenario {
     watched: Option<u32>,
 }
 
-/// The scenario that corresponds to a target, if there is one. Reads are linearizable, etcd's default.
+/// Returns the etcd equivalent of the named benchmark target, if any. Reads are linearizable, etcd's default.
 pub fn scenario(target: &str) -> Option<Scenario> {
     let (members, connections, writes) = match target.split_once(' ')? {
         ("T1", "default") => (1, 64, false),

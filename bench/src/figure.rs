@@ -2,9 +2,9 @@
 
 /// One measured value.
 pub struct Figure {
-    /// Name with unit.
+    /// The name of the measured quantity, including its unit.
     pub name: &'static str,
-    /// Value.
+    /// The measured value.
     pub value: f64,
     /// Whether a higher value is better.
     pub more_is_better: bool,

@@ -203,7 +203,7 @@ impl Backend {
         let addr = listener.local_addr()?;
         let swallowed = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&swallowed);
-        // The threads end with the benchmark.
+        // These threads are never joined: they end when the benchmark process exits.
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let count = Arc::clone(&count);

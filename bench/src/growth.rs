@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{path::Path, time::Duration};
 
-/// Largest accepted ratio between the costs of 10 N and N.
+/// Largest accepted factor by which a cost may grow when the number of items grows tenfold.
 const RATIO_MAX: f64 = 15.0;
 /// Resolution of the measurement; smaller costs are rounded up to it.
 const RESOLUTION: Cost = Cost { cpu_ms: 10.0, memory_mib: 1.0 };
@@ -25,7 +25,7 @@ const TOKEN: &str = "8a5f0c1e-0000-4000-8000-000000000001";
 
 type Workload = fn(&Agent, usize) -> Result<()>;
 
-/// Name, N and workload.
+/// The workloads, each with its name and its base item count N.
 const WORKLOADS: [(&str, usize, Workload); 8] = [
     ("sidecars", 200, sidecars),
     ("splitters", 1000, splitters),
@@ -149,7 +149,7 @@ fn keys(agent: &Agent, n: usize) -> Result<()> {
     })
 }
 
-/// The lowest cost of several rounds.
+/// Runs `workload` with `n` items `rounds` times, and returns the lowest cost.
 fn measure(program: &Path, workload: Workload, n: usize, rounds: usize) -> Result<Cost> {
     let mut best = Cost { cpu_ms: f64::INFINITY, memory_mib: f64::INFINITY };
     for _ in 0..rounds.max(1) {

@@ -98,7 +98,7 @@ pub fn send(to: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<Tcp
     send_bytes(to, &request(method, path, body))
 }
 
-/// [`send`] for an encoded request.
+/// Like [`send`], but takes a request that is already encoded.
 pub fn send_bytes(to: SocketAddr, request: &[u8]) -> Result<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;

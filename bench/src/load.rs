@@ -1,4 +1,4 @@
-//! A closed-loop load: every connection has one request in flight; one thread, one epoll.
+//! A closed-loop load generator on a single epoll thread. Every connection has one request in flight.
 
 use crate::{
     figure::{Figure, less, more},

@@ -48,11 +48,11 @@ const NEWCOMERS: [&str; 5] = ["10.99.99.1", "10.99.99.2", "10.99.99.3", "10.99.9
 struct Received {
     /// Proxies that have received both endpoints and listeners.
     ready: AtomicUsize,
-    /// Addresses of [`NEWCOMERS`] that were received, summed over the proxies.
+    /// How many endpoint addresses of [`NEWCOMERS`] have arrived, summed over all proxies.
     newcomers: AtomicUsize,
-    /// Messages with listeners.
+    /// The number of xDS responses that contained listeners.
     listeners: AtomicUsize,
-    /// Messages with routes, which carry the intentions of HTTP services.
+    /// The number of xDS responses that contained routes, which carry the intentions of HTTP services.
     routes: AtomicUsize,
 }
 

@@ -29,7 +29,7 @@ const LARGE_CHANGES: usize = 3;
 struct Options {
     ours: PathBuf,
     sizes: Vec<usize>,
-    /// How long CPU time is measured.
+    /// The length of the steady-state period over which CPU time is measured.
     steady: Duration,
 }
 
@@ -56,7 +56,7 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
     Ok(out)
 }
 
-/// Measures each size with a new server, and prints a Markdown page.
+/// Measures each datacenter size with a new server, and prints the results as Markdown.
 pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     let options = options(args)?;
     cpu::pin_self(1)?;
@@ -111,7 +111,7 @@ impl Load {
         }
     }
 
-    /// Changes each subject in turn. Returns the median and the longest time from the write until the last watcher has the change.
+    /// Writes to each watched object in turn. Returns the median and maximum delay until the last watcher sees the write.
     async fn changes(&mut self, server: &Server, subjects: impl Iterator<Item = Subject>) -> Result<String> {
         let (mut times, queries) = (Vec::new(), self.clients.iter().flat_map(|c| c.subjects()).count());
         for subject in subjects {

@@ -33,12 +33,12 @@ const RATE: f64 = 2000.0;
 /// The rate limit: reads per second per token or address.
 const LIMIT: u32 = 2500;
 const FLOOD_CONNECTIONS: usize = 64;
-/// Time in which the flooder uses up its burst.
+/// Warm-up period in which the flooding client exhausts the burst allowance of its rate limit.
 const WARM_UP: Duration = Duration::from_millis(500);
 /// Longest measurement of one case, in seconds.
 const SECONDS_MAX: u64 = 4;
 
-/// The flooder's responses.
+/// Counts how many requests of the flooding client were served and refused.
 #[derive(Default)]
 struct Responses {
     served: AtomicU64,

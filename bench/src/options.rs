@@ -10,7 +10,7 @@ pub struct Options {
     pub ours: PathBuf,
     /// An earlier Praetor to compare with.
     pub baseline: Option<PathBuf>,
-    /// Without hardware counters, count Praetor's instructions in one more round, under callgrind.
+    /// Whether to count Praetor's instructions in an extra round under callgrind if hardware counters are unavailable.
     pub callgrind: bool,
     /// A real Consul to compare with.
     pub consul: Option<PathBuf>,

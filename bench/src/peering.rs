@@ -15,7 +15,7 @@ use std::{
 
 /// Number of exported instances, ten per node.
 const INSTANCES: u64 = 10_000;
-/// Changes whose latency is measured.
+/// The number of changes whose replication latency is measured.
 const CHANGES: u64 = 21;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -56,7 +56,7 @@ fn wait(begin: Instant, mut done: impl FnMut() -> Result<bool>) -> Result<()> {
     Ok(())
 }
 
-/// The exporter runs on core 0 and the importer on core 1. The sync time includes reading every service back.
+/// Measures a peering sync from an exporter on core 0 to an importer on core 1, including reading every service back.
 pub fn sync(program: &Path, services: u64) -> Result<Vec<Figure>> {
     let (exporter, importer) = (server(program, "east", 0)?, server(program, "west", 1)?);
     load::run(exporter.http, 64, TIMEOUT, INSTANCES, |i| {

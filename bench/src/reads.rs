@@ -32,14 +32,14 @@ fn datacenter(program: &Path) -> Result<(Vec<Agent>, SocketAddr)> {
     Ok((agents, to))
 }
 
-/// Each connection sends its next read as soon as it has a response.
+/// Measures reads under closed-loop load: each connection sends its next read as soon as it has a response.
 pub fn saturated(program: &Path, options: &Options, query: &str, connections: usize) -> Result<Vec<Figure>> {
     let ((agents, to), mut rng) = (datacenter(program)?, SmallRng::seed_from_u64(1));
     let mut next = |_| get(rng.random_range(0..KEYS), query);
     Ok(measure(&agents, options, |length| load::run(to, connections, length, u64::MAX, &mut next))?.1)
 }
 
-/// Requests arrive at a fixed rate, independent of the responses. This shows the latency of batching.
+/// Measures an open-loop load, with requests at a fixed rate, which shows the latency that batching adds.
 pub fn paced(program: &Path, options: &Options, write_share: f64) -> Result<Vec<Figure>> {
     let ((agents, to), mut rng) = (datacenter(program)?, SmallRng::seed_from_u64(1));
     let mut next = |_| {

@@ -34,13 +34,13 @@ impl Rounds {
         self.0.push(result.unwrap_or_default());
     }
 
-    /// Measures a Praetor binary. Targets tell Praetor from Consul by `Options::ours`.
+    /// Measures a Praetor binary. Sets `Options::ours` to its path, which is how benchmarks tell Praetor from Consul.
     fn praetor(&mut self, target: &Target, program: &Path, options: &Options) {
         let options = Options { ours: program.to_owned(), ..options.clone() };
         self.record(target, program, (target.run)(program, &options));
     }
 
-    /// Supplies a missing instruction count from one more run, under callgrind.
+    /// If the instruction count is missing, obtains it from one more run under callgrind.
     fn count_instructions(&mut self, target: &Target, program: &Path, options: &Options) -> Result<()> {
         let is_count = |figure: &Figure| figure.name == INSTRUCTIONS;
         if self.0.iter().flatten().any(|figure| is_count(figure) && figure.value.is_nan()) {
@@ -89,7 +89,7 @@ fn show(x: f64) -> String {
     }
 }
 
-/// Measures one target and prints its lines.
+/// Runs one benchmark target and prints its rows of the results table.
 pub fn run(target: &Target, options: &Options) -> Result<()> {
     let [mut ours, mut consul, mut etcd, mut baseline]: [Rounds; 4] = Default::default();
     let mut order = [Program::Praetor, Program::Consul, Program::Etcd];

@@ -122,7 +122,7 @@ pub fn fill(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     Ok(out)
 }
 
-/// A snapshot of one GB of incompressible values, taken under load and restored.
+/// Measures saving a snapshot with 1 GB of incompressible values under load, and restoring it.
 pub fn snapshot(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     save_and_restore(program, SmallRng::fill_bytes)
 }
@@ -174,7 +174,7 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
             thread::scope(|scope| {
                 let worker = scope.spawn(transfer);
                 let mut peak = 0.0_f64;
-                // Consul fails writes while it restores.
+                // Tolerate failed requests, because Consul rejects writes while it restores a snapshot.
                 let m = load::tolerant(agent.http, shape, small, || {
                     peak = peak.max(cpu::rss_mib(agent.pid()).unwrap_or(0.0));
                     !worker.is_finished()
@@ -217,7 +217,7 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
     ])
 }
 
-/// T14: 10,000 nodes with 172,000 service instances.
+/// Benchmark T14: a catalog of 10,000 nodes with 172,000 service instances.
 pub fn estate(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     const NODES: u64 = 10_000;
     const INSTANCES: u64 = 172_000;

@@ -27,7 +27,7 @@ pub struct Target {
     pub what: &'static str,
     /// The initial performance goal.
     pub first: &'static str,
-    /// Measures a program.
+    /// Runs the benchmark against the agent binary at the given path.
     pub run: fn(&Path, &Options) -> Result<Vec<Figure>>,
 }
 
@@ -378,7 +378,7 @@ pub fn measure(
     Ok((m, out))
 }
 
-/// Runs `load` in [`turns`] with the other build, if any. Returns its result and the CPU time of the agents.
+/// Runs `load`, interleaved with the compared build's load, if any (see [`turns`]). Also returns the agents' CPU time.
 pub fn timed<T>(agents: &[Agent], load: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> {
     turns::timed(agents.iter().map(Agent::pid).collect(), || {
         let before = cpu_of(agents)?;

@@ -20,7 +20,7 @@ enum Phase {
     Timed,
 }
 
-/// The channels to the other thread, which close when its scenario ends.
+/// The channels to the thread that benchmarks the other build. They close when that thread's scenario ends.
 struct Partner {
     resume: SyncSender<Phase>,
     paused: Receiver<Phase>,
@@ -110,12 +110,12 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Begins the first turn.
+    /// Starts timing this build's first turn (time slice).
     pub fn start() -> Self {
         Self { earlier_turns: Duration::ZERO, turn_began: Instant::now() }
     }
 
-    /// The length of all turns so far.
+    /// Returns the total length of this build's turns so far, excluding the time that it was paused.
     pub fn elapsed(&self) -> Duration {
         self.at(Instant::now())
     }
@@ -130,7 +130,7 @@ impl Clock {
         PHASE.get() == Phase::Timed && self.turn_began.elapsed() >= TURN
     }
 
-    /// Waits for a millisecond, or for the next turn if this one is over.
+    /// Sleeps for a millisecond or, if this build's turn is over, yields to the other build.
     pub fn idle(&mut self) -> Result<()> {
         if self.is_turn_over() {
             return self.pass();
@@ -139,7 +139,7 @@ impl Clock {
         Ok(())
     }
 
-    /// Waits for the next turn.
+    /// Yields to the other build, and blocks until this build's next turn.
     pub fn pass(&mut self) -> Result<()> {
         self.pass_at(self.elapsed())
     }
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    /// The order of setups (upper case), turns and teardowns (dots). A scenario without turns has no timed load.
+    /// Runs two scenarios and traces their setups (upper case), turns and teardowns (dots). Zero turns means no timed load.
     fn order(first_turns: usize, second_turns: usize) -> String {
         let order = Mutex::new(String::new());
         let note = |name| order.lock().unwrap().push(name);

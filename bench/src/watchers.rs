@@ -46,7 +46,7 @@ impl Watchers {
         Ok(self.conns.iter_mut().try_for_each(|(stream, _)| stream.write_all(&request))?)
     }
 
-    /// From now on, each response is followed by a query for `path(index)`.
+    /// Makes each watcher follow every response with a new blocking query for `path(index)`.
     pub fn repeat_with(&mut self, path: impl Fn(u64) -> String + 'static) {
         self.next = Some(Box::new(path));
     }

@@ -32,7 +32,7 @@ fn text(violation: Violation) -> Str {
     Str::from(violation.to_string())
 }
 
-/// Returns an admitted command in the form that goes into the log.
+/// Converts a command that has passed admission into the form that is written to the Raft log.
 ///
 /// # Errors
 /// The message for the client.
@@ -145,7 +145,7 @@ impl Store {
             Command::Txn { ops, .. } => ops.iter().enumerate().try_for_each(|(at, op)| {
                 self.admit_op(op).map_err(|e| Str::from(format!("operation {at}: {e}")))
             }),
-            // The agent that received the archive has verified all of it, unless it runs an earlier release.
+            // Verify the first chunk: the agent that received the archive verifies all of it, but agents of earlier releases do not.
             Command::RestoreChunk { at: 0, data, .. } => {
                 Verifier::new(io::sink()).write_all(data).map_err(|e| Str::from(e.to_string()))
             }
@@ -208,7 +208,7 @@ impl Store {
         if self.entry_table(&entry.tenancy).is_none_or(|table| table.get(&entry.key()).is_none()) {
             limits::name("Name", &entry.name).map_err(text)?;
         }
-        // A log entry that cannot be decoded would stop every server.
+        // Round-trip the entry through the codec, because a log entry that cannot be decoded would stop every server.
         let stored = codec::encode(entry).and_then(|bytes| codec::decode::<ConfigEntry>(&bytes));
         stored.map_err(|e| format!("the entry cannot be stored: {e}"))?;
         self.admit_packed_resources(entry)?;
@@ -222,7 +222,7 @@ impl Store {
     }
 
     fn admit_op(&self, op: &TxnOp) -> Result<(), Violation> {
-        // Transactions write local rows, whatever peer they name.
+        // Look up local rows: a transaction writes to the local catalog even if its operations name a peer.
         let local = &PeerName::default();
         match op {
             TxnOp::Node { verb: RowVerb::Set | RowVerb::Cas, node }

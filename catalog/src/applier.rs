@@ -38,7 +38,7 @@ impl Applier {
             }
             _ => self.store.apply(ctx, command, changes),
         };
-        // The restore ended, or another one began.
+        // Discard the partly loaded snapshot if its restore has ended or another restore has begun.
         if self.store.staging.as_ref().map_or(0, |staging| staging.loaded) != self.loaded.len() {
             self.abandon();
         }
@@ -60,7 +60,7 @@ impl Applier {
         self.retired.push(std::mem::replace(&mut self.store, store));
     }
 
-    /// See [`Store::for_readers`].
+    /// Returns a copy of the state for serving reads; see [`Store::for_readers`].
     pub fn for_readers(&self) -> Store {
         self.store.for_readers()
     }

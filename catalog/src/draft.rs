@@ -20,7 +20,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Starts from stored entries, which are not validated.
+    /// Creates a draft that holds the given existing config entries, without validating them.
     pub fn new(entries: &[Arc<ConfigEntry>]) -> Self {
         let mut store = Store::new();
         for entry in entries {
@@ -29,10 +29,10 @@ impl Draft {
         Self { store, index: 0 }
     }
 
-    /// Stores a prepared entry.
+    /// Adds a prepared config entry to the draft.
     ///
     /// # Errors
-    /// The servers' reason for refusing it.
+    /// The message with which the servers would reject the entry.
     pub fn set(&mut self, entry: &ConfigEntry) -> Result<(), Str> {
         let check = self.admit(&Command::ConfigEntrySet { entry: Box::new(entry.clone()), cas: None })?;
         outcome(self.store.set_entry(self.index, entry, None, check, &mut ChangeSet::default()))

@@ -62,7 +62,7 @@ impl Store {
         table.into_iter().flat_map(|table| table.rows.values()).filter(|row| is_external(row))
     }
 
-    /// The checks that are not critical although the partition has lost all its checkers.
+    /// Returns the external checks that are not yet critical although no checker is left in the partition to run them.
     fn stale_results(&self, partition: &Str) -> impl Iterator<Item = &Arc<HealthCheck>> + use<'_> {
         let nodes = self
             .checkers
@@ -198,7 +198,7 @@ impl Store {
         Ok(())
     }
 
-    /// Drops the checkers of a partition that no longer exists.
+    /// Forgets the external node checkers of `partition` if the partition no longer exists.
     pub(crate) fn prune_checkers(&mut self, partition: &Str) {
         if self.owner_exists(&Tenancy::new(partition, "")).is_err() {
             self.checkers.remove(partition);

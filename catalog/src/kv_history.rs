@@ -1,4 +1,4 @@
-//! KV history: joins the histories of the prefixes with the current keys.
+//! KV history: combines the past versions recorded for each prefix with the current entries of the KV table.
 
 use crate::{
     changes::{ApplyCtx, ChangeSet},
@@ -13,7 +13,7 @@ use types::{
 };
 
 impl Store {
-    /// Whether the leader wraps a command in [`Command::Stamped`].
+    /// Whether KV history records the author of `command`, in which case the leader wraps it in [`Command::Stamped`].
     pub fn records_writer_of(&self, command: &Command) -> bool {
         if self.histories.0.is_empty() {
             return false;

@@ -152,7 +152,7 @@ impl Store {
         let nodes = nodes_of(&self.peerings.live(id)?.peering);
         imports.iter().try_for_each(check_import)?;
         let addresses = self.vips.rows.len();
-        // No session depends on an imported row.
+        // No sessions need to be invalidated here, because a session never depends on an imported row.
         let mut edit = self.begin(ctx, changes);
         imports.iter().for_each(|import| edit.import(&nodes, import));
         // An imported service has a virtual IP if and only if it is reachable through the mesh.
@@ -183,7 +183,7 @@ impl Store {
     /// Drops a peer's empty tables, because the peer could create any number of them. Empty local tables are kept for their indexes.
     fn drop_empty_tables(&mut self, index: u64, nodes: &Scope) {
         let has_nodes = self.catalog.nodes.get(nodes).is_some_and(|table| !table.rows.is_empty());
-        // Node checks are listed in the table of the default namespace.
+        // Keep the default namespace's table while the peer has nodes, because that table lists their node checks.
         let unused =
             |scope: &Scope, table: &ServiceTable| table.groups.is_empty() && !(has_nodes && scope == nodes);
         let empty = self.imported_tables(nodes.clone()).filter(|(scope, table)| unused(scope, table));

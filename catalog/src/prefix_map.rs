@@ -1,4 +1,4 @@
-//! Settings that apply to all keys under a prefix.
+//! A map from disjoint KV prefixes to the settings that apply to all keys under them.
 
 use imbl::OrdMap;
 use types::{Str, Tenancy, record::KeyRange};
@@ -21,7 +21,7 @@ impl<V: Clone> Default for PrefixMap<V> {
 }
 
 impl<V: Clone> PrefixMap<V> {
-    /// The prefix that a key begins with.
+    /// Returns the configured prefix that `key` starts with, if any, and its value.
     pub fn covering(&self, tenancy: &Tenancy, key: &Str) -> Option<(&Prefix, &V)> {
         let previous = self.0.get_prev(&(tenancy.clone(), key.clone()));
         previous.filter(|((owner, prefix), _)| owner == tenancy && key.starts_with(prefix.as_str()))

@@ -34,7 +34,7 @@ pub(crate) fn is_revisable(command: &Command) -> bool {
         || matches!(command, Command::Acl(change) if matches!(**change, AclCommand::TokenSet(_) | AclCommand::RoleSet { .. }))
 }
 
-/// How the revised rules affect a write.
+/// How the corrected apply rules, which [`Command::Revised`] selects, affect a write.
 #[derive(Default, Debug)]
 pub struct Revision {
     /// The revised form of the command, if the original and revised rules can give different results.
@@ -50,7 +50,7 @@ pub struct RevisedFailures(Vec<Failure>);
 
 #[derive(Debug)]
 struct Failure {
-    /// The command's position in its batch, or 0.
+    /// The failed command's position in its batch, or 0 if it is not in a batch.
     position: usize,
     original: CommandResponse,
     revised: CommandResponse,

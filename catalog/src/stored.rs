@@ -33,7 +33,7 @@ impl Store {
         let table = self.entry_table(&Tenancy::default());
         table.into_iter().flat_map(|table| table.list(Some(EntryKind::RequestLimit))).cloned().collect()
     }
-    /// Changes whenever [`Self::request_limits`] does.
+    /// Returns a Raft index that changes whenever the result of [`Self::request_limits`] does.
     pub fn request_limits_index(&self) -> u64 {
         self.topic_index(&Topic::ConfigKind(Tenancy::default(), EntryKind::RequestLimit))
     }

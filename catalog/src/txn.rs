@@ -49,7 +49,7 @@ pub(crate) fn read(store: &Store, ops: &[TxnOp]) -> TxnAnswer {
 }
 
 impl Store {
-    /// Runs all operations, or none when one fails.
+    /// Applies a transaction atomically: if one operation fails, none takes effect.
     pub(crate) fn apply_txn(
         &mut self,
         ctx: &ApplyCtx,

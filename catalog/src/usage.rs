@@ -16,15 +16,15 @@ use types::{
 /// Object counts of a datacenter, across all partitions and namespaces. Rows imported from peers are excluded.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Usage {
-    /// Nodes.
+    /// The number of nodes.
     pub nodes: usize,
     /// Distinct service names.
     pub services: usize,
-    /// Instances of services.
+    /// The number of service instances.
     pub instances: usize,
     /// Mesh instances by service kind, plus `connect-native`.
     pub connect: BTreeMap<&'static str, usize>,
-    /// Keys.
+    /// The number of KV keys.
     pub keys: usize,
     /// Size of the KV history in bytes, as counted against the history's size limits.
     pub history_bytes: u64,
@@ -32,7 +32,7 @@ pub struct Usage {
     pub entries: BTreeMap<&'static str, usize>,
     /// Kind, tenancy and name of the configuration entries that were replicated in a restricted form.
     pub restricted_entries: Vec<(EntryKind, Tenancy, Str)>,
-    /// Sessions with a time to live.
+    /// The number of sessions with a TTL.
     pub ttl_sessions: usize,
     /// Cache key: the index of the last counted node or service change, and the index base. The base is needed because a restore can put
     /// different rows at the same index.

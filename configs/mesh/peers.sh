@@ -51,7 +51,7 @@ up)
   start app python3 -m http.server 19003 --bind 127.0.0.1 --directory "$dir/counting"
   cluster east $east
   cluster west $west
-  # The peering survives a restart.
+  # Create the peering only if an earlier run has not, because it survives a restart.
   if ! "$praetor" peering read -http-addr=$east:8500 -name west > /dev/null 2>&1; then
     token=$("$praetor" peering generate-token -http-addr=$east:8500 -name west)
     "$praetor" peering establish -http-addr=$west:8500 -name east -peering-token "$token"

@@ -25,9 +25,9 @@ use types::{RequestError, SecretToken, Str};
 
 /// The file in the data directory that stores the received settings and certificate.
 const FILE: &str = "auto-config.json";
-/// Marks a data directory whose agent has depended on `auto_config`, even after [`FILE`] is deleted.
+/// Marker file which records that the agent has used `auto_config`. It remains even if [`FILE`] is deleted.
 const USED_FILE: &str = "auto-config.used";
-/// Timeout of a request. The server may have to fetch keys from the identity provider.
+/// Timeout of an `auto_config` request. It is long because the server may have to fetch keys from the identity provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Loads the local configuration, layered over the settings received through `auto_config`.

@@ -28,8 +28,8 @@ fn refused(text: impl Into<Str>) -> RequestError {
 }
 
 impl Issuer {
-    /// `None` unless `auto_config.authorization` is enabled. Invalid settings do not stop the server, because earlier releases
-    /// ignored them.
+    /// Creates the issuer, or returns `None` unless `auto_config.authorization` is enabled. Invalid authorization settings do not stop the
+    /// server, because earlier releases ignored them.
     pub(crate) fn new(base: &Base, members: &Members) -> Option<Self> {
         let config = Some(base.config.load_full()).filter(|c| c.auto_config.authorization_enabled)?;
         let authorizer =

@@ -150,7 +150,7 @@ impl Client {
         Ok(())
     }
 
-    /// [`Self::save`] logs a failure, and [`Self::run`] retries it.
+    /// Saves the settings and ignores any error: [`Self::save`] logs it, and [`Self::run`] retries the save.
     async fn save_or_retry(&mut self) {
         let _retried = self.save().await;
     }

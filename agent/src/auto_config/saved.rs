@@ -85,7 +85,7 @@ struct Encryption {
 struct Tls {
     verify_server_hostname: bool,
     cipher_suites: Str,
-    /// `tls12` or `tls13`.
+    /// The minimum TLS version: `tls12` or `tls13`.
     min_version: Str,
 }
 
@@ -99,14 +99,14 @@ pub(super) struct Grant {
     pub(super) verify_server_hostname: bool,
 }
 
-/// Errors give only the position, because serde's messages quote values, which may be secrets.
+/// Parses JSON. Errors give only the position, because serde's messages quote values, which may be secrets.
 pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_str(text)
         .map_err(|e| format!("invalid JSON at line {}, column {}", e.line(), e.column()))
 }
 
 impl Received {
-    /// The settings that a server with `config` sends.
+    /// Builds the settings to send to a client agent from the server's own `config`.
     pub(super) fn new(config: &RuntimeConfig, grant: Grant) -> Self {
         let (acl, rpc) = (&config.acl, &config.tls.internal_rpc);
         let encryption = |key| Encryption {
@@ -138,7 +138,7 @@ impl Received {
         }
     }
 
-    /// Empty without ACLs.
+    /// Returns the agent token that the servers issued, which is empty if ACLs are disabled.
     pub(super) fn agent_token(&self) -> SecretToken {
         self.acl.tokens.clone().unwrap_or_default().agent
     }
@@ -186,7 +186,7 @@ impl Saved {
         Self { config, certificate, server_cas: enrolled.authorities }
     }
 
-    /// `None` if there is no such file.
+    /// Reads the saved settings. Returns `None` if the file does not exist.
     pub(super) fn read(path: &Path) -> Result<Option<Self>, String> {
         match read_text(path) {
             Ok(text) => parse(&text).map(Some),

@@ -5,7 +5,7 @@ use http_api::port::Load;
 use std::time::Duration;
 use telemetry::{Counter, Metrics, Sample};
 
-/// Methods that get a series; others are not counted, since a client can make up any number of them.
+/// HTTP methods that get a metric series. Others are not counted, since a client can make up any number of methods.
 const METHODS: [&str; 7] = ["GET", "PUT", "POST", "DELETE", "OPTIONS", "HEAD", "PATCH"];
 
 /// An endpoint key: the memory address of the route pattern (cheap to compare), and the index of the HTTP method.

@@ -13,7 +13,7 @@ use types::{
 /// An agent's `Reader` and `Writer`.
 pub type Ports = (Arc<dyn Reader>, Arc<dyn Writer>);
 
-/// The service of a client agent, whose requests all go to servers.
+/// Wraps a client agent's RPC service to count its requests to the servers, and their failures.
 struct MeteredRpc {
     service: Arc<Service>,
     requests: Counter,

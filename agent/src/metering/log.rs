@@ -51,7 +51,7 @@ fn acl_timer(command: &AclCommand) -> Option<usize> {
     })
 }
 
-/// How many commands there are for each of [`TIMERS`].
+/// The number of Raft commands of each kind, in the order of [`TIMERS`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Kinds([u32; TIMERS.len()]);
 

@@ -6,7 +6,7 @@ use config::{RuntimeConfig, origin::located};
 use local::LocalError;
 use types::definition::{CheckDefinition, ServiceDefinition};
 
-/// Registers the first `count` definitions. Services come before checks.
+/// Registers the first `count` service and check definitions of the configuration, counting services first.
 fn register(config: &RuntimeConfig, count: usize) -> Result<(), LocalError> {
     let services: Vec<_> = config.services.iter().take(count).cloned().collect();
     let checks = config.checks.iter().take(count - services.len()).cloned().collect();

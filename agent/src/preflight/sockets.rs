@@ -3,7 +3,7 @@
 use crate::listeners::socket_mode;
 use config::settings::{ListenAddr, NetSettings};
 
-/// Each listener, with its key in `ports`.
+/// Lists every listen address, paired with its key in the `ports` configuration block.
 pub(super) fn all(net: &NetSettings, is_server: bool) -> Vec<(&'static str, ListenAddr)> {
     let mut tcp: Vec<_> = net.dns.iter().map(|address| ("dns", *address)).collect();
     tcp.push(("serf_lan", net.serf_lan_bind));

@@ -36,7 +36,7 @@ pub type Marks = BTreeMap<Mark, u64>;
 
 #[derive(Clone, Debug)]
 pub enum Done {
-    /// A write, acknowledged with its index, or with unknown outcome.
+    /// A write. `index` is its Raft index if it was acknowledged, or `None` if the outcome is unknown.
     Write { name: String, index: Option<u64> },
     /// A write that was rejected as "not applied".
     Refused { name: String },
@@ -127,7 +127,7 @@ impl Journal {
         self.0.lock().events.push(event);
     }
 
-    /// Acknowledged writes and finished reads.
+    /// Returns the number of acknowledged writes and the number of completed reads.
     pub fn counts(&self) -> (usize, usize) {
         let inner = self.0.lock();
         let acked = |e: &&Event| matches!(e.done, Done::Write { index: Some(_), .. });

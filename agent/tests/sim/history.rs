@@ -53,7 +53,7 @@ async fn end(world: &World) -> History {
     }
 }
 
-/// Runs a history without applications or faults, in which the servers change their addresses.
+/// Runs a simulation without workload or faults, in which the servers change their addresses.
 pub async fn of_moves(seed: u64) -> History {
     let (world, _logging) = World::new(seed, Shape { has_acls: seed.is_multiple_of(3), ..Shape::plain() });
     heal(&world).await;
@@ -61,7 +61,7 @@ pub async fn of_moves(seed: u64) -> History {
     end(&world).await
 }
 
-/// Runs the history of `seed`.
+/// Runs the fault-injection simulation for `seed` and returns its history.
 pub async fn of_faults(seed: u64) -> History {
     let root = RngSeed::fixed(seed);
     let mut rng = root.fork("events");

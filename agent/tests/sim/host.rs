@@ -25,7 +25,7 @@ pub const PRIMARY: &str = "dc1";
 pub const SECONDARY: &str = "dc2";
 /// The token of every agent and application, where ACLs are enabled.
 pub const SECRET: &str = "e0000000-0000-4000-8000-00000000000e";
-/// An RSA key, because its signatures have a fixed length. Otherwise the size of the root certificate would differ between runs.
+/// The CA's root key. RSA signatures have a fixed length, which keeps the root certificate the same size in every run.
 const ROOT_KEY: &str = include_str!("root-key.pem");
 
 pub fn ip(address_index: usize) -> IpAddr {
@@ -35,7 +35,7 @@ pub fn ip(address_index: usize) -> IpAddr {
 /// A wall clock that follows tokio's, with an offset and a drift.
 pub struct HostClock {
     since: Instant,
-    /// The offset in milliseconds, the drift as a fraction, and when they were set.
+    /// The clock's error: its offset in milliseconds, its drift as a fraction, and when both were set.
     error: Mutex<(i64, f64, Instant)>,
 }
 
@@ -192,7 +192,7 @@ pub fn configuration(address_index: usize, shape: &Shape, own: &str) -> config::
         disk: &NoDisk,
     };
     let Built { mut config, .. } = config::build(&sources, &env).unwrap_or_else(|e| panic!("{e}"));
-    // Only Raft has files, and those are simulated.
+    // No data directory is needed: only Raft writes files, and it uses the simulated disk.
     config.data_dir = None;
     config
 }

@@ -27,7 +27,7 @@ pub async fn cause(world: &Arc<World>, rng: &mut ChaCha8Rng) {
     }
 }
 
-/// Deletes a snapshot, or a segment before the newest.
+/// Deletes a Raft snapshot, or a log segment other than the newest, from a random server's disk.
 async fn delete_file(world: &World, rng: &mut ChaCha8Rng) {
     let at = *world.servers(PRIMARY).choose(rng).expect("servers");
     // Pause the workload, or the next regular snapshot would mask a failure to repair the file.

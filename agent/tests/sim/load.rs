@@ -74,7 +74,7 @@ pub fn create(session: Session) -> Command {
     Command::Batch(vec![Command::Register(Box::new(node)), Command::SessionCreate(Box::new(session))])
 }
 
-/// The prefix that the secondary datacenter replicates.
+/// The KV prefix that the secondary datacenter replicates.
 pub const SHARED: &str = "shared/";
 
 pub fn replicate_shared() -> Command {
@@ -330,7 +330,7 @@ impl Application {
         let (key, start) = (self.name(prefix), Instant::now());
         let write = Box::new(KvOp::Set { key: key.as_str().into(), value: "x".into(), flags: 0 });
         if self.submit(agent, kv(KvOp::WithTtl { ttl_ms: ttl.as_millis() as u64, write })).await.is_ok() {
-            // Deadlines are in whole milliseconds.
+            // Subtract a small margin from the TTL, because expiry deadlines are rounded to whole milliseconds.
             self.leases.push((key, start + ttl - Duration::from_millis(5)));
         }
     }

@@ -380,7 +380,7 @@ impl Nemesis {
         self.wait(5000).await;
     }
 
-    /// Restores a backup of the primary's current state, so that every acknowledged write must survive it.
+    /// Backs up the primary datacenter and restores it while the workload is paused, so no acknowledged write may be lost.
     async fn restore(&mut self) {
         let world = self.world.clone();
         let Ok(_paused) = timeout(Duration::from_secs(3), world.load.write()).await else { return };

@@ -20,11 +20,11 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-/// Bytes that one direction of a stream holds before its writer waits.
+/// Buffer size in bytes for each direction of a simulated stream. The writer blocks when the buffer is full.
 const WINDOW: usize = 64 << 10;
 /// The delay that a lost segment adds to a stream.
 const RETRANSMIT: Duration = Duration::from_millis(200);
-/// Bytes of a stream in one packet on a link with limited bandwidth.
+/// Packet size in bytes for streams on a link with limited bandwidth.
 const SEGMENT: usize = 1500;
 
 type Packet = (Vec<u8>, SocketAddr);
@@ -54,7 +54,7 @@ struct State {
     /// Cut links, with one entry for each fault that cuts the link.
     cut: Vec<(IpAddr, IpAddr)>,
     paused: BTreeSet<IpAddr>,
-    /// Bits per second on each link of a host.
+    /// The bandwidth limit of each throttled host, in bits per second per link.
     bandwidth: BTreeMap<IpAddr, u64>,
     /// When each rate-limited link finishes sending its queued data.
     busy_until: BTreeMap<(IpAddr, IpAddr), Instant>,
@@ -142,7 +142,7 @@ impl Net {
         self.change(|s| s.cut.extend(links));
     }
 
-    /// Undoes one [`Self::cut`].
+    /// Restores the given links, undoing one call to [`Self::cut`].
     pub fn mend(&self, links: &[(IpAddr, IpAddr)]) {
         self.change(|s| {
             for link in links {
@@ -210,7 +210,7 @@ impl Net {
         sleep_until(sent).await;
     }
 
-    /// The time that one packet takes, and whether it is lost.
+    /// Draws the random latency of one packet, and whether the packet is lost.
     fn travel(&self) -> (Duration, bool) {
         let mut s = self.state.lock();
         let (loss, max) = (s.loss, s.delay_max_ms);
@@ -247,7 +247,7 @@ impl Net {
         self.state.lock().hosts.get(&ip).map(|h| h.life.subscribe())
     }
 
-    /// Carries one direction of a stream until it ends or a host is gone.
+    /// Forwards the bytes of one direction of a stream until the stream ends or either host goes down.
     async fn pump(
         self: Arc<Self>,
         from: IpAddr,

@@ -3,7 +3,7 @@
 use rand::{Rng, seq::IndexedRandom};
 use runtime::RngSeed;
 
-/// Declares the enum and the list that seeds choose from.
+/// Declares the `Kind` enum of faults, and the list of its variants from which each run picks.
 macro_rules! kinds {
     ($($kind:ident),+ $(,)?) => {
         /// A kind of fault. `nemesis.rs` causes them.
@@ -43,7 +43,7 @@ kinds![
 
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Servers of the primary datacenter, which also has two clients.
+    /// The number of servers in the primary datacenter, which also has two clients.
     pub servers: usize,
     /// Number of servers in the secondary datacenter; 0 if there is no secondary.
     pub secondary_servers: usize,
@@ -86,7 +86,7 @@ impl Shape {
         }
     }
 
-    /// Three servers without faults.
+    /// Returns the baseline configuration: three servers and no faults.
     pub fn plain() -> Self {
         Self {
             servers: 3,

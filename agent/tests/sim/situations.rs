@@ -26,7 +26,7 @@ use types::{
 const WATCH_BOUND: Duration = Duration::from_secs(15);
 const UPGRADE_BOUND: Duration = Duration::from_secs(120);
 const KEY: &str = "situation";
-/// The host of the other cluster's server.
+/// Host index of the server that belongs to a second cluster.
 const NEIGHBOR: usize = 15;
 /// In every scenario, the first three hosts are servers and the next two are clients.
 const SERVERS: usize = 3;
@@ -71,7 +71,7 @@ async fn read(
     Ok(entry.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()))
 }
 
-/// A server goes silent without closing its connections. The blocking queries on client agents see the next write.
+/// Checks that blocking queries on client agents see the next write after a server hangs without closing its connections.
 pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
     let (up, at) = (agents(world), rng.random_range(0..SERVERS));
     let survivor = &up[(at + 1) % SERVERS];
@@ -105,7 +105,7 @@ pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
     heal(world).await;
 }
 
-/// All servers stop, and the first to return has an empty disk. A stale read gets the data or an error.
+/// Stops all servers and restarts one first, with an empty disk. A stale read must return the earlier data or an error.
 pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
     if write(world, &agents(world)[0], "kept").await.is_none() {
         return;

@@ -68,7 +68,7 @@ impl World {
         (world, logging)
     }
 
-    /// Adds a host that is down: a server with `expect` as its `bootstrap_expect`, or a client.
+    /// Adds a host without booting it. `expect` is the `bootstrap_expect` of a server, or `None` for a client.
     pub fn add(&self, name: String, datacenter: &'static str, expect: Option<usize>) -> usize {
         let mut hosts = self.hosts.lock();
         let at = hosts.len();
@@ -125,7 +125,7 @@ impl World {
         self.agent(at)?.raft().cloned()
     }
 
-    /// The running servers of `datacenter`, except those that a recovery left out.
+    /// Returns the Raft handles of the running servers in `datacenter`, except servers that an outage recovery excluded.
     pub fn rafts(&self, datacenter: &str) -> Vec<RaftHandle> {
         let hosts = self.find(|host| host.datacenter == datacenter && !host.is_left_out);
         hosts.into_iter().filter_map(|at| self.raft(at)).collect()

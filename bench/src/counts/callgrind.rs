@@ -17,7 +17,7 @@ exec valgrind -q --tool=callgrind --instr-atstart=no --callgrind-out-file=/dev/n
 pub struct Wrapper(TempDir);
 
 impl Wrapper {
-    /// Writes the script.
+    /// Writes a wrapper script for `program` into a temporary directory.
     pub fn new(program: &Path) -> Result<Self> {
         let wrapper = Self(tempfile::tempdir()?);
         symlink(program.canonicalize()?, wrapper.0.path().join("praetor"))?;

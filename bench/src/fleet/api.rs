@@ -1,4 +1,4 @@
-//! Requests to the agents, with the management token.
+//! HTTP requests to the fleet's agents, authorized with the management token.
 
 use super::config::{MANAGEMENT_TOKEN, Node, SERVERS};
 use crate::http;

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 /// The initial management token.
 pub const MANAGEMENT_TOKEN: &str = "f1ee7000-0000-4000-8000-000000000001";
-/// The token of DNS queries.
+/// The ACL token that agents use to answer DNS queries.
 pub const DNS_TOKEN: &str = "f1ee7000-0000-4000-8000-000000000002";
 /// The target of all TCP checks.
 pub const CHECK_TARGET: &str = "127.0.0.1:9000";
@@ -20,7 +20,7 @@ const SERVICES: usize = 10;
 /// Number of clients that run the same services.
 const INSTANCES: usize = 20;
 
-/// An agent.
+/// Identifies one agent of the fleet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Node {
     /// A server of `dc1`.
@@ -155,7 +155,7 @@ acl {{
         )
     }
 
-    /// Each service is tagged with the node's name, so that DNS can select one instance.
+    /// Renders the node's service definitions. Each is tagged with the node's name, so that DNS can select one instance.
     fn services_hcl(self) -> String {
         let mut hcl = String::new();
         for (k, name) in self.services().iter().enumerate() {

@@ -8,10 +8,10 @@ use std::{
     io::Read,
 };
 
-/// The log of one run of an agent.
+/// The log file of one agent process.
 struct Log {
     file: File,
-    /// An incomplete last line.
+    /// The bytes read so far of a log line that is not complete yet.
     rest: Vec<u8>,
     /// The alive members of the agent's LAN pool.
     alive: BTreeSet<Node>,

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const FAILURE_DETECTION_MAX: Duration = Duration::from_secs(17);
 /// How long the fleet is watched after the last recovery.
 const FINAL_OBSERVATION: Duration = Duration::from_secs(15);
-/// A linearizable read, which needs a connection to a server, and a leader.
+/// The path of a linearizable read, which succeeds only if the client reaches a server and a leader exists.
 const READ: &str = "/v1/catalog/service/consul";
 /// The service that every client registers while the servers are down.
 const LATE_SERVICE: &str = "late";

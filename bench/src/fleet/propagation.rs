@@ -1,4 +1,4 @@
-//! The time from a failed check until DNS omits its instance.
+//! Measures the time from a health check failing until DNS answers omit the service instance.
 
 use super::{
     api,
@@ -15,7 +15,7 @@ const SAMPLES: usize = 9;
 const POLL: Duration = Duration::from_millis(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Fails TTL checks, and queries a client of the primary datacenter and the server of the secondary.
+/// Fails TTL checks and times their effect on DNS, at a client in the primary datacenter and at the secondary's server.
 pub fn failed_check(fleet: &mut Fleet) -> Result<()> {
     fleet.phase("failed check");
     let resolvers = [ENTRY, Node::Secondary];

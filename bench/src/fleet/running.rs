@@ -161,7 +161,7 @@ impl Fleet {
         bail!("{node} exited with {status:?}: {}", log.lines().last().unwrap_or_default())
     }
 
-    /// Watches the fleet for a while.
+    /// Sleeps for `length`, then fails if a healthy node was declared dead or a process has exited.
     pub fn observe(&mut self, length: Duration) -> Result<()> {
         std::thread::sleep(length);
         self.watch()
@@ -182,7 +182,7 @@ impl Fleet {
         }
     }
 
-    /// Waits for all goals together, and reports the time from `since` to each.
+    /// Polls until all `goals` are met, and reports how long after `since` each was met.
     pub fn wait<const N: usize>(&mut self, since: Instant, goals: [Goal<'_>; N]) -> Result<()> {
         let mut goals = Vec::from(goals);
         self.until("the fleet did not converge", |fleet| {
@@ -233,7 +233,7 @@ impl Fleet {
         eprintln!("{:5.0} s, agents used {cores:.2} cores: {text}", self.began.elapsed().as_secs_f64());
     }
 
-    /// Prints a row of the table.
+    /// Prints a row of the results table for the current phase.
     pub fn row(&self, figure: &str, value: impl std::fmt::Display) {
         println!("| {} | {figure} | {value} |", self.phase);
     }

@@ -11,12 +11,12 @@ use std::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Passes the working directory to the process inside the namespaces.
+/// The environment variable that passes the working directory to the sandboxed process.
 const DIR_VARIABLE: &str = "BENCH_FLEET_DIR";
 /// The subdirectory on which a tmpfs is mounted.
 pub const TMPFS: &str = "tmpfs";
 
-/// Runs this program again inside the namespaces, and removes its files afterwards.
+/// Re-executes this program in new Linux namespaces, and removes its working directory afterwards.
 pub fn run(args: &[String]) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("fleet-").tempdir()?;
     let mut command = tokio::process::Command::new("setpriv");

@@ -12,13 +12,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Time for the gossip about the last joins to end.
+/// Delay before measuring, so that gossip about the last joins can die down.
 const SETTLE: Duration = Duration::from_secs(10);
 /// Duration of the idle measurement, long enough for each TCP check to run twice.
 const IDLE: Duration = Duration::from_secs(20);
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// Measures the converged fleet.
+/// Measures the resource usage of the fleet once it has converged and is idle.
 pub fn idle(fleet: &mut Fleet) -> Result<()> {
     fleet.observe(SETTLE)?;
     fleet.phase("idle");

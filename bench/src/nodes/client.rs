@@ -1,4 +1,4 @@
-//! The requests of one client agent and its applications.
+//! Simulates the RPC requests of one client agent and its applications.
 
 use super::server::Server;
 use anyhow::{Context, Result, bail};
@@ -64,7 +64,7 @@ fn service_name(group: usize, slot: usize) -> String {
 /// The data that a blocking query watches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
-    /// The health of one of a group's services.
+    /// The health of service number `slot` in the node group `group`.
     Service { group: usize, slot: usize },
     /// The key that all nodes watch, [`KEY`].
     Key,
@@ -107,7 +107,7 @@ impl Subject {
     }
 }
 
-/// A periodic request.
+/// A request that every client agent sends periodically.
 #[derive(Clone, Copy)]
 pub enum Chore {
     /// Anti-entropy's comparison with the catalog.
@@ -116,7 +116,7 @@ pub enum Chore {
     Coordinate,
     /// Resolving the token, when the agent's cached permissions expire.
     ResolveToken,
-    /// A check with a new output, which an agent syncs every `check_update_interval`.
+    /// Syncing a check's new output, which an agent does every `check_update_interval`.
     CheckOutput,
 }
 
@@ -128,7 +128,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Starts a round, and returns its number.
+    /// Resets the count of notified queries for the next change, and returns the new round number.
     pub fn next_round(&self) -> u64 {
         self.count.send_replace(0);
         self.round.fetch_add(1, Relaxed) + 1
@@ -147,7 +147,7 @@ impl Progress {
     }
 }
 
-/// One client agent.
+/// One simulated client agent.
 pub struct Client {
     index: usize,
     nodes: usize,

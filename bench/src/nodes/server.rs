@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tls::{Part, Settings, Tls};
 
 const MANAGEMENT_TOKEN: &str = "0de50000-0000-4000-8000-000000000001";
-/// Threads that create tokens.
+/// The number of threads that create ACL tokens concurrently.
 const WRITERS: usize = 16;
 /// Interval between two reads of the metrics.
 const POLL: Duration = Duration::from_millis(100);

@@ -14,10 +14,10 @@ use tokio::{
     time::timeout,
 };
 
-/// The largest response.
+/// Maximum size of a response body, in bytes.
 const BODY_MAX: usize = 1 << 20;
 const WINDOW: u32 = 4 << 20;
-/// A request that takes longer is an error.
+/// The timeout after which a request counts as an error.
 const REQUEST_LIMIT: Duration = Duration::from_secs(20);
 /// Maximum queued requests per connection in a fixed-rate run. Excess requests count as errors.
 const BACKLOG: usize = 4096;
@@ -211,7 +211,7 @@ impl Outcome {
     }
 }
 
-/// Opens the connections of a row, one after another.
+/// Opens the client connections for the benchmark case `row`, one after another.
 pub(super) async fn connect(to: SocketAddr, row: Row) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
     for _ in 0..row.connections {

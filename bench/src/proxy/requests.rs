@@ -1,4 +1,4 @@
-//! The HTTP/1.1, gRPC and memory rows. The programs alternate within each round, and each figure is the median of the rounds.
+//! The HTTP/1.1, gRPC and memory benchmarks. The proxies alternate within each round, and each figure is a median over rounds.
 
 use super::{
     load::{self, Client, Outcome, Protocol, Row},
@@ -45,7 +45,7 @@ impl Figure {
         median(self.0[program].iter().copied())
     }
 
-    /// The first program relative to the second: the median of the ratios within each round.
+    /// Divides the first proxy's result by the second's in each round, and returns the median of these ratios.
     fn ratio(&self) -> f64 {
         let pairs = self.0[0].iter().zip(self.0.get(1).into_iter().flatten());
         median(pairs.map(|(first, second)| first / second))
@@ -54,7 +54,7 @@ impl Figure {
 
 struct Bench<'a> {
     options: &'a Options,
-    /// The built-in proxy, then the program to compare it with, then any others.
+    /// The proxies under test: first the built-in proxy, then the one that ratios refer to, then any others.
     programs: Vec<Program>,
     mesh: Mesh,
     runtime: Runtime,
@@ -118,7 +118,7 @@ impl Bench<'_> {
         self.runtime.block_on(load::run(to, row, clients, self.options.length, Some(rate)))
     }
 
-    /// Requests per second, microseconds of CPU per request, and errors.
+    /// Runs a sidecar pair at full load. Returns requests per second, CPU microseconds per request, and the error count.
     fn saturate(&self, pair: &Pair, row: Row, length: Duration) -> Result<(f64, f64, usize)> {
         let clients = self.runtime.block_on(load::connect(pair.entrance, row)).with_context(|| pair.log())?;
         let ([caller, callee], began) = (pair.stopwatches()?, std::time::Instant::now());

@@ -38,7 +38,7 @@ impl Program {
 }
 
 pub(super) struct Pair {
-    /// The upstream listener of the caller.
+    /// The address of the upstream listener on the calling service's sidecar.
     pub(super) entrance: SocketAddr,
     caller: Process,
     callee: Process,
@@ -59,7 +59,7 @@ impl Pair {
     }
 }
 
-/// The agent that configures the pairs.
+/// The agent that configures the sidecar pairs under test.
 pub(super) struct Mesh {
     agent: Agent,
     praetor: PathBuf,

@@ -28,10 +28,10 @@ const CHAIN_KINDS: [EntryKind; 7] = [
     EntryKind::ExportedServices,
     EntryKind::SamenessGroup,
 ];
-/// Kinds of entries that are merged into proxy and gateway registrations.
+/// Kinds of config entries that are merged into proxy and gateway registrations.
 pub(crate) const MERGED_KINDS: [EntryKind; 2] = [EntryKind::ServiceDefaults, EntryKind::ProxyDefaults];
 
-/// The tenancy of a query whose instances can be merged with central configuration.
+/// Returns the query's tenancy if the query supports merging central configuration into its service instances.
 pub(crate) fn merge_tenancy(query: &Query) -> Option<&Tenancy> {
     let (Query::ServiceNodes { tenancy, .. }
     | Query::ServiceHealth { tenancy, .. }
@@ -50,12 +50,12 @@ fn wildcard_intentions(tenancy: &Tenancy) -> Topic {
     Topic::ConfigKind(tenancy.all_namespaces(), EntryKind::ServiceIntentions)
 }
 
-/// Topics of results that span several services.
+/// Returns the topics to watch for a result that may include an instance of any service in `scope`.
 pub(crate) fn any_instance(scope: Scope) -> [Topic; 3] {
     [Topic::Checks(scope.of_nodes()), Topic::Checks(scope.clone()), Topic::ServiceRows(scope)]
 }
 
-/// Topics of a gateway's linked services, which may be in any namespace.
+/// Returns the topics to watch for a gateway's linked services, which may be in any namespace.
 pub(crate) fn gateway_services(tenancy: &Tenancy) -> [Topic; 4] {
     [
         Topic::ConfigKind(tenancy.clone(), EntryKind::IngressGateway),
@@ -65,7 +65,7 @@ pub(crate) fn gateway_services(tenancy: &Tenancy) -> [Topic; 4] {
     ]
 }
 
-/// Topics of the ingress gateways that expose a service, which may be in any namespace.
+/// Returns the topics to watch for the ingress gateways, in any namespace, that expose a service.
 pub(crate) fn ingress_gateways() -> [Topic; 3] {
     [Topic::Addresses, TableTopic::Checks.into(), Topic::EveryConfigKind(EntryKind::IngressGateway)]
 }
@@ -114,7 +114,7 @@ pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[To
 pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
     match query {
         Query::Nodes { tenancy, peer } => smallvec![Topic::Nodes(Scope::new(tenancy, peer).of_nodes())],
-        // A filter can match any field of an instance or its node.
+        // A filtered listing watches all service rows, because the filter can match any field of an instance or its node.
         Query::Services { tenancy, peer } if narrowed => {
             smallvec![Topic::ServiceRows(Scope::new(tenancy, peer))]
         }
@@ -124,7 +124,7 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             let scope = Scope::new(tenancy, peer);
             match lookup {
                 ServiceLookup::Plain => smallvec![Topic::Service(scope, service.folded())],
-                // The result includes terminating gateways.
+                // A Connect lookup also returns terminating gateways, so watch their config entries too.
                 ServiceLookup::Connect => smallvec![
                     Topic::Connect(scope, service.folded()),
                     Topic::EveryConfigKind(EntryKind::TerminatingGateway)

@@ -53,7 +53,7 @@ struct Consumers {
     partitions: BTreeSet<Str>,
 }
 
-/// Whether a list of folded consumer partitions includes `partition`, by name or as `*`.
+/// Whether a list of lower-cased consumer partition names includes `partition`, by name or as `*`.
 fn includes<'a>(partitions: impl IntoIterator<Item = &'a Str>, partition: &str) -> bool {
     let wanted = Tenancy::new(partition, "");
     partitions.into_iter().any(|name| name == ANY || name == wanted.partition())

@@ -23,7 +23,7 @@ use types::{
     record::KvEntry,
 };
 
-/// The part of a service's listing that changed.
+/// The changes to a service's list of instances.
 #[derive(Debug)]
 pub struct InstanceChanges {
     /// The changed rows as of the given index.
@@ -58,7 +58,7 @@ impl Store {
         self.kv.read(tenancy, |table| table.changes(prefix, since)).ok_or(Gap::Compacted)
     }
 
-    /// The entries under a prefix, in order.
+    /// Iterates over the KV entries under a prefix, in key order.
     pub fn keys_under<'a>(
         &'a self,
         tenancy: &Tenancy,

@@ -153,7 +153,7 @@ fn shuffle(rows: &mut [CheckServiceNode], seed: u64) {
     }
     let mut state = seed;
     for i in (1..rows.len()).rev() {
-        // SplitMix64.
+        // Draw the next pseudo-random number with SplitMix64.
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = state;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -35,7 +35,7 @@ pub fn sort_near(store: &Store, query: &Query, near: &str, result: &mut QueryRes
     else {
         return;
     };
-    // Imported nodes have no coordinates.
+    // Nodes imported from a peer have no coordinates, so a peer's results keep their order.
     let nodes = Scope::new(tenancy, peer).of_nodes();
     let Some(distances) = Distances::from(&store.coordinates, nodes, near) else { return };
     match result {

@@ -39,8 +39,8 @@ const FORMAT: u16 = 3;
 /// Highest accepted virtual IP, as an offset from 240.0.0.0. It bounds the servers' free list of unused addresses.
 const VIRTUAL_IP_MAX: u32 = 1 << 22;
 
-/// A row with its own indexes. Virtual IPs come first, and a node is followed by its services and checks. Peerings come after their
-/// imported rows.
+/// A row to add to a snapshot, with its Raft indexes. Order matters: virtual IPs come first, a node precedes its services and checks, and a
+/// peering follows the rows imported through it.
 #[allow(missing_docs, clippy::large_enum_variant, reason = "variants hold the record of their name briefly")]
 pub enum Row {
     VirtualIp {
@@ -83,7 +83,7 @@ pub enum Row {
     },
 }
 
-/// A table, or a part of one, that has rows and therefore needs an index.
+/// Identifies a non-empty table, or part of a table, for which the snapshot must record a last-modified index.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Table {
     Nodes(Scope),
@@ -321,7 +321,7 @@ impl<W: Write> Builder<W> {
             return Err(SnapshotError::Damaged("a service appears twice or has no node"));
         }
         let scope = Scope::new(&service.tenancy, &service.peer);
-        // A peer's namespaces need not exist here.
+        // Record only local namespaces, because a peer's namespaces need not exist in this cluster.
         if scope.peer.is_local() {
             self.tenancies.insert(scope.tenancy.clone());
         }

@@ -3,7 +3,7 @@
 use super::{SnapshotError, frames::Frames};
 use crate::store::{Store, nodes::Rebuild};
 
-/// Accepts exactly the snapshots that [`super::restore`] accepts.
+/// An incremental snapshot loader. It accepts exactly the snapshots that [`super::restore`] accepts.
 #[derive(Default)]
 pub(crate) struct Loader {
     frames: Frames,
@@ -21,7 +21,7 @@ impl Loader {
         }
     }
 
-    /// The state, if the chunks were a complete snapshot.
+    /// Returns the loaded state, or an error unless the chunks formed a complete, valid snapshot.
     pub(crate) fn finish(self) -> Result<Store, SnapshotError> {
         self.failure.map_or_else(|| self.frames.finish(), Err).map(|()| self.store)
     }

@@ -14,15 +14,15 @@ use types::{
 /// Size at which a chunk is yielded; one large row may exceed it.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
-/// The chunk that is being written.
+/// The buffer into which records are encoded to form the next snapshot chunk.
 #[derive(Default)]
 pub(crate) struct Sink {
     pub(super) chunk: Vec<u8>,
     /// Number of records written, across all chunks.
     pub(super) records: u64,
-    /// A record could not be encoded.
+    /// Whether any record has failed to encode.
     pub(super) failed: bool,
-    /// The highest format of the records so far.
+    /// The highest format version that any record written so far requires.
     pub(super) format: u8,
     /// If set, records are only inspected for their required format, and are not written.
     pub(super) survey: Option<Survey>,
@@ -56,7 +56,7 @@ pub(crate) trait Part: Send {
     fn write(&mut self, out: &mut Sink) -> bool;
 }
 
-/// Rows of a map in the order of their keys.
+/// A cursor that writes the rows of a map as snapshot records, in key order.
 pub(crate) struct Rows<K, V, F> {
     rows: OrdMap<K, V>,
     after: Option<K>,

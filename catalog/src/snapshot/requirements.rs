@@ -18,8 +18,8 @@ impl Store {
         features.into_iter().filter(|(rows, _)| *rows > 0).map(|(_, format)| format).fold(FIRST, u8::max)
     }
 
-    /// The objects that require more than format 1, the highest format first. It visits every row except keys and coordinates, whose
-    /// records cannot gain fields.
+    /// Lists the objects that require a format version above 1, highest version first. Scans every row except KV entries and coordinates,
+    /// whose records cannot gain fields.
     pub fn requirements(&self) -> Vec<Requirement> {
         let mut rows = self.clone();
         (rows.kv, rows.coordinates) = Default::default();
@@ -38,7 +38,7 @@ impl Store {
         out.survey.map(Survey::finish).unwrap_or_default()
     }
 
-    /// Lowest format that a server must support to hold this state, and the format of its snapshots.
+    /// Returns the lowest format version that a server must support to hold this state. Snapshots are written in that version.
     pub fn format(&self) -> u8 {
         self.requirements().first().map_or(FIRST, |highest| highest.format)
     }

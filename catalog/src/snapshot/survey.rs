@@ -1,4 +1,4 @@
-//! The format that each record requires.
+//! Determines the format version that each snapshot record requires.
 
 use super::record::Record;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use types::{
 /// Maximum names listed per kind and format.
 const NAMES_MAX: usize = 100;
 
-/// The records that require more than format 1, by format and kind.
+/// A tally of the snapshot records that require a format version above 1, keyed by version and record kind.
 #[derive(Default)]
 pub(super) struct Survey(BTreeMap<(u8, &'static str), Requirement>);
 

@@ -14,7 +14,7 @@ use types::{
     query::QueryResult,
 };
 
-/// Node scope, folded node name, segment.
+/// The key of a coordinate: the node's scope, its lower-cased name, and the network segment.
 type CoordinateKey = (Scope, Str, Str);
 
 #[derive(Clone, Default, PartialEq, Debug)]
@@ -118,7 +118,7 @@ impl CoordinateTable {
     }
 }
 
-/// Distances from one node to others of its partition.
+/// Computes network distances from one node to the other nodes of its partition.
 pub(crate) struct Distances<'s> {
     table: &'s CoordinateTable,
     nodes: Scope,

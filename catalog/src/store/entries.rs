@@ -47,7 +47,7 @@ pub(crate) enum EntryScope {
     All,
 }
 
-/// How a change is validated against other entries.
+/// Options for validating a config entry change against the other config entries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EntryCheck {
     pub scope: EntryScope,

@@ -13,7 +13,7 @@ use types::{
     record::{FederationState, RaftIndex},
 };
 
-/// One row for each datacenter, by folded name.
+/// The federation state of each datacenter, keyed by lower-cased datacenter name.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct FederationTable {
     rows: OrdMap<Str, Arc<FederationState>>,

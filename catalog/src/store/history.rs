@@ -19,13 +19,13 @@ use types::{
 /// Approximate memory overhead charged per record, besides its key and value. Part of format 5, because it determines retention.
 const RECORD_BYTES: usize = 512;
 
-/// One write of a key.
+/// An undo record: one write of a KV key, with the version that the write replaced.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Undo {
     pub key: Str,
     index: u64,
     stamp: Stamp,
-    /// `None` if no earlier version is known.
+    /// The version that this write replaced; `None` if no earlier version is known.
     replaced: Option<StoredVersion>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Undo {
 struct StoredVersion {
     index: u64,
     stamp: Stamp,
-    /// `None` for a deletion.
+    /// The KV entry of this version; `None` if the version is a deletion.
     entry: Option<Arc<KvEntry>>,
 }
 
@@ -47,12 +47,12 @@ impl Undo {
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct History {
     retention: Retention,
-    /// Every write after this index has a complete record.
+    /// The Raft index after which the history has a complete record of every write.
     horizon: u64,
     /// Undo records by key and index.
     records: OrdMap<(Str, u64), Arc<Undo>>,
     by_age: OrdSet<(u64, Str)>,
-    /// The number of records of each key.
+    /// The number of undo records for each key.
     counts: OrdMap<Str, u64>,
     bytes: u64,
 }
@@ -144,12 +144,12 @@ impl History {
         purged.iter().filter(|undo| undo.replaced.is_some()).count() as u64
     }
 
-    /// The records of a key, the oldest first.
+    /// Returns the undo records of a key, oldest first.
     fn of_key(&self, key: &Str) -> impl DoubleEndedIterator<Item = &Arc<Undo>> + use<'_> {
         self.records.range((key.clone(), 0)..=(key.clone(), u64::MAX)).map(|(_, undo)| undo)
     }
 
-    /// The keys of a range that have records.
+    /// Returns the keys in `range` that have undo records.
     pub fn keys<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Str> {
         self.counts.range(range.key.clone()..).map(|(key, _)| key).take_while(|key| range.contains(key))
     }

@@ -40,7 +40,7 @@ pub(crate) struct PeeringIndexes {
     pub dropped: u64,
 }
 
-/// Partition and name, both folded.
+/// The key of a peering: its partition and its name, both lower-cased.
 type Key = (Str, Str);
 
 fn key(partition: &str, name: &str) -> Key {
@@ -198,7 +198,7 @@ impl PeeringTable {
         Ok(())
     }
 
-    /// Returns whether `establishment` was the right secret.
+    /// Exchanges a peering's establishment secret for a pending stream secret. Returns whether `establishment` matched.
     pub fn exchange(
         &mut self,
         index: u64,
@@ -216,7 +216,7 @@ impl PeeringTable {
         Ok(true)
     }
 
-    /// Returns whether `pending` was the right secret.
+    /// Promotes a peering's pending stream secret to the active one. Returns whether `pending` matched.
     pub fn promote(
         &mut self,
         index: u64,
@@ -235,7 +235,7 @@ impl PeeringTable {
         Ok(true)
     }
 
-    /// Changes the row of a live dialer.
+    /// Updates a peering in which this cluster is the dialer, unless it is terminated or being deleted.
     pub fn update_dialer(
         &mut self,
         index: u64,
@@ -355,7 +355,7 @@ impl PeeringTable {
         }
     }
 
-    /// Inserts a row without changing any index.
+    /// Inserts a row without advancing any Raft index.
     pub fn restore(&mut self, row: Arc<PeeringRow>) {
         let key = key(&row.peering.partition, &row.peering.name);
         self.by_id.insert(row.peering.id.clone(), key.clone());

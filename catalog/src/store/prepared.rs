@@ -27,11 +27,11 @@ pub(crate) struct QueryTable {
     names: OrdMap<Str, Str>,
     /// Case-folded template prefix to ID.
     templates: OrdMap<Str, Str>,
-    /// Compiled expressions of templates, by id.
+    /// The compiled regular expressions of query templates, by query ID.
     expressions: OrdMap<Str, Expression>,
-    /// Templates whose expression needs format 3, by id.
+    /// The IDs of the query templates whose regular expression requires format version 3.
     re2_only: OrdMap<Str, ()>,
-    /// Queries by session.
+    /// An index from each session to the prepared queries that are bound to it.
     sessions: OrdMap<(Str, Str), ()>,
     /// Index of the last change.
     pub index: u64,

@@ -52,7 +52,7 @@ impl SessionTable {
     pub fn read_all(&self) -> (QueryResult, u64) {
         (QueryResult::Sessions(self.rows.values().cloned().collect()), self.index)
     }
-    /// Answers [`types::query::Query::NodeSessions`]; the name is folded.
+    /// Answers [`types::query::Query::NodeSessions`]. `node` is the lower-cased node name.
     pub fn read_on_node(&self, node: &str) -> (QueryResult, u64) {
         (QueryResult::Sessions(self.on_node(node).cloned().collect()), self.node_index(node))
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use imbl::Vector;
 use types::Str;
 
-/// The chunks received so far.
+/// The snapshot chunks received so far for the restore in progress.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct Staging {
     pub id: Str,

@@ -245,7 +245,7 @@ impl TenancyTable {
         Ok(())
     }
 
-    /// Removes a row if it came from the primary datacenter.
+    /// Removes a partition or namespace if it was replicated from the primary datacenter.
     pub fn remove_replica(&mut self, index: u64, key: &(Str, Str), changes: &mut ChangeSet) {
         if self.replicated.contains(key) {
             self.remove(index, key, changes);

@@ -1,4 +1,4 @@
-//! The reports of the checkers of external nodes.
+//! Tests how the catalog applies the reports of the agents that health-check external nodes.
 
 use crate::support::*;
 use types::{

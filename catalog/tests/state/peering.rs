@@ -286,7 +286,7 @@ fn wildcards_and_groups_are_expanded() {
     assert_eq!((trusted(&w, Some("hidden")), trusted(&w, Some("web"))), (vec!["west B".to_owned()], vec![]));
 }
 
-/// `web` is critical locally and at `east`, and passing at `west` and in partition `p`.
+/// Builds a state in which `web` is critical locally and at peer `east`, and passing at peer `west` and in partition `p`.
 fn members() -> World {
     let mut w = world();
     w.all([

@@ -1,4 +1,4 @@
-//! The properties of the state, for histories that consist mostly of peering commands.
+//! Property tests of the state store, on random command sequences that consist mostly of peering commands.
 
 use crate::{
     properties::{check_snapshot_at, check_waiters},

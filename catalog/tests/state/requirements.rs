@@ -1,4 +1,4 @@
-//! Which format a state requires, and why.
+//! Tests which format version a state requires, and which objects are reported as the reason.
 
 use crate::support::World;
 use catalog::snapshot::{Writer, restore};

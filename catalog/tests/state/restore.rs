@@ -166,7 +166,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Servers of earlier releases apply the same log with `Store::apply`.
+    /// Incremental loading must agree with `Store::apply`, which servers of earlier releases use for the same log.
     #[test]
     fn loading_chunks_as_they_arrive_changes_no_result(steps in proptest::collection::vec(step(), 1..40)) {
         let mut from = World::default();
@@ -208,7 +208,7 @@ proptest! {
                         _ => Err(index),
                     };
                     prop_assert_eq!(applier.for_snapshot(chunk_at), Ok(direct.clone()));
-                    // The snapshot lets the log be purged.
+                    // Simulate log compaction: after a snapshot, the earlier entries are no longer available.
                     log.fill(Command::Noop);
                     continue;
                 }

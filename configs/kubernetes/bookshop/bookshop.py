@@ -81,7 +81,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(encoded)
 
     def do_GET(self) -> None:
-        """`/login?user=NAME` signs in without a password. Other unknown paths get the service's one resource."""
+        """Routes a request. `/login?user=NAME` signs in without a password; unknown paths get the service's content."""
         url = urllib.parse.urlsplit(self.path)
         headers = {name: self.headers[name] for name in PROPAGATED if name in self.headers}
         service = self.args.service

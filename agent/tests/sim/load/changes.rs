@@ -1,4 +1,4 @@
-//! Replicas that are built from change queries.
+//! A workload that maintains client-side replicas by querying for incremental changes.
 
 use super::Application;
 use crate::{check::Mark, host::PRIMARY};

@@ -1,4 +1,4 @@
-//! The applications stand in for checkers of external nodes, because probes do not use the simulated network.
+//! A workload that mimics the health checkers of external nodes, whose real probes would bypass the simulated network.
 
 use super::Application;
 use crate::{healing::await_that, host::PRIMARY, world::World};

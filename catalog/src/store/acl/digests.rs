@@ -29,7 +29,7 @@ fn bucket_of((ReplicaKey::Policy(id) | ReplicaKey::Role(id) | ReplicaKey::Token(
 }
 
 impl Digests {
-    /// Records a row. Its Raft indexes must be cleared, since they differ between datacenters.
+    /// Records the digest of an ACL row. The caller must clear the row's Raft indexes, which differ between datacenters.
     pub fn insert(&mut self, key: ReplicaKey, row: &impl Serialize) {
         // Encoding cannot fail, because the row was decoded with the same codec.
         let hash = Sha256::digest(codec::encode(row).unwrap_or_default());

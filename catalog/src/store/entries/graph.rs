@@ -331,7 +331,7 @@ impl<'a> GraphChecker<'a> {
         Ok(())
     }
 
-    /// References to a service, each with the position of its table.
+    /// Returns the config entry references to a service, each with the position in `self.tables` of the referring table.
     fn links_to(&self, (owner, name): &ServiceKey) -> Vec<(usize, Link)> {
         let mut out = Vec::new();
         for (at, (from, table)) in self.tables.iter().enumerate() {
@@ -370,7 +370,7 @@ impl<'a> GraphChecker<'a> {
                 }
             }
         }
-        // A TCP listener can pass any protocol through.
+        // Skip TCP listeners, which can pass any protocol through, unless the original validation rules apply.
         let is_affected = |l: &IngressListener| l.protocol != "tcp" || self.view.rules() == Rules::Original;
         gateways
             .into_iter()

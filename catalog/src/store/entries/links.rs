@@ -7,7 +7,7 @@ use types::{
     names::fold,
 };
 
-/// A reference to a service.
+/// A reference from a config entry to a service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Link {
     /// The router, splitter, resolver or gateway that contains the reference.
@@ -18,7 +18,7 @@ pub(super) struct Link {
     pub partition: Str,
 }
 
-/// References by folded service name. `None` is never stored: it is the lower bound of a name's range.
+/// Config entry references, by lower-cased service name. `None` is never stored: it is the lower bound for range scans.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Links(OrdSet<(Str, Option<Link>)>);
 
@@ -33,7 +33,7 @@ impl Links {
         }
     }
 
-    /// References to services of this folded name, in any namespace.
+    /// Returns the references to services with this lower-cased name, in any namespace.
     pub fn to(&self, service: &Str) -> impl Iterator<Item = &Link> {
         let range = self.0.range((service.clone(), None)..);
         range.take_while(move |(name, _)| name == service).filter_map(|(_, link)| link.as_ref())

@@ -130,7 +130,7 @@ impl Scoped<EntryTable> {
         }
     }
 
-    /// Keys of the entries, existing or not, that the chain of a service depends on.
+    /// Returns the keys of all config entries, existing or not, that a service's discovery chain depends on.
     pub fn chain_keys(&self, owner: &Tenancy, service: &str) -> BTreeSet<(Tenancy, EntryKey)> {
         let recorder = KeyRecorder { tables: self, keys: RefCell::default() };
         chain::trace(&View::new(&recorder, owner), service);

@@ -48,13 +48,13 @@ impl Entries for IndexTracker<'_> {
     }
 }
 
-/// Reads the gateways and routes of one namespace.
+/// Reads the API gateways and routes of one namespace, and derives their status.
 pub(super) struct StatusReader<'a> {
     tracker: &'a IndexTracker<'a>,
-    /// The tables of the partition: a route may be in another namespace than its gateway.
+    /// The config entry tables of the whole partition, because a route and its gateway may be in different namespaces.
     tables: Vec<&'a EntryTable>,
     bindings: Bindings<'a>,
-    /// Index of the proxy defaults, which are looked up once for all entries.
+    /// The Raft index of the `proxy-defaults` entry, which is looked up once for all gateways and routes.
     defaults_index: u64,
 }
 

@@ -9,7 +9,7 @@ use imbl::OrdMap;
 use std::{hash::BuildHasher as _, ops::Bound, sync::Arc};
 use types::{Str, record::KvEntry};
 
-/// Average number of keys in a block.
+/// Average number of keys in a block, a run of adjacent keys whose newest Raft index is cached.
 const BLOCK_KEYS: u64 = 256;
 
 /// The keys under a prefix that changed after an index, each list in the order of keys.
@@ -19,11 +19,11 @@ pub struct KeyChanges {
     pub written: Vec<Arc<KvEntry>>,
     /// Keys that were deleted and do not exist now.
     pub deleted: Vec<Str>,
-    /// The index of the last of these changes; 0 if there is none.
+    /// The Raft index of the latest listed write or deletion; 0 if there is none.
     pub modified: u64,
 }
 
-/// A key up to and including the first separator after the prefix.
+/// Truncates `key` just after the first `separator` that follows `prefix`.
 pub fn cut_key<'a>(key: &'a str, prefix: &str, separator: &str) -> &'a str {
     match key[prefix.len()..].find(separator) {
         Some(at) if !separator.is_empty() => &key[..prefix.len() + at + separator.len()],
@@ -39,7 +39,7 @@ fn starting_at<'a, V>(
 }
 
 impl KvTable {
-    /// Index of a prefix.
+    /// Returns the blocking-query index for the keys under `prefix`.
     pub fn prefix_index(&self, prefix: &str) -> u64 {
         if prefix.is_empty() {
             return self.index;
@@ -48,7 +48,7 @@ impl KvTable {
         let mut blocks =
             starting_at(&self.blocks, prefix).take_while(|(key, _)| key.starts_with(prefix)).peekable();
         while let Some((first, index)) = blocks.next() {
-            // The last block may extend past the prefix.
+            // The last block may hold keys outside the prefix, so scan it instead of using its cached index.
             newest = newest.max(if blocks.peek().is_some() {
                 Some(*index)
             } else {
@@ -117,7 +117,7 @@ impl KvTable {
         (written.map(|(_, entry)| entry), deleted)
     }
 
-    /// Newest index in [`Self::block`].
+    /// Returns the highest Raft index among the entries and tombstones that [`Self::block`] yields.
     fn scan_block(&self, from: &str, prefix: &str) -> Option<u64> {
         let (written, deleted) = self.block(from, prefix);
         written.map(|entry| entry.index.modify).chain(deleted.map(|(_, index)| *index)).max()

@@ -23,12 +23,12 @@ pub(crate) struct GroupId {
     pub scope: Scope,
 }
 
-/// An instance was added to a group, modified or removed.
+/// A journal record: a service instance was added to, modified in or removed from the instance group `group`.
 #[derive(Debug)]
 pub(crate) struct Change {
     pub index: u64,
     pub group: GroupId,
-    /// The group did not change between this index and `index`.
+    /// A Raft index since which the instance group was unchanged, up to this change at `index`.
     pub previous: u64,
     pub key: InstanceKey,
     pub before: Option<Arc<Instance>>,
@@ -46,10 +46,10 @@ impl Change {
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Journal {
-    /// Oldest first.
+    /// The recorded instance changes, oldest first.
     changes: Vector<Arc<Change>>,
     bytes: usize,
-    /// Every change after this index is listed.
+    /// The Raft index after which the journal holds every change.
     start: u64,
 }
 

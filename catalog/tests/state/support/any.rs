@@ -268,7 +268,7 @@ pub fn an_entry() -> impl Strategy<Value = Command> {
     )
 }
 
-/// Queries whose names clash, some of them templates or bound to sessions.
+/// Generates prepared queries with clashing names. Some are templates or are bound to sessions.
 fn a_query() -> impl Strategy<Value = Command> {
     let names = prop_oneof![one_of(&["", "q", "Q", "qq", "db"]), one_of(&IDS)];
     (0..4usize, names, any::<bool>(), prop::option::of(one_of(&SESSIONS)), any::<bool>(), 0..5u8).prop_map(

@@ -88,7 +88,7 @@ pub fn entry(partition: &str, name: &str, body: EntryBody) -> Command {
     Command::ConfigEntrySet { entry: Box::new(ConfigEntry { body, ..entry }), cas: None }
 }
 
-/// Reads `ap:PARTITION`, `sg:GROUP` or the name of a peer.
+/// Parses an export consumer written as `ap:PARTITION`, `sg:GROUP` or a peer name.
 fn consumer(text: &str) -> ExportConsumer {
     match text.split_once(':') {
         Some(("ap", name)) => ExportConsumer { partition: name.into(), ..Default::default() },
@@ -109,7 +109,7 @@ pub fn exports(partition: &str, services: &[(&str, &str, &str)]) -> Command {
     entry(partition, partition, EntryBody::ExportedServices(Box::new(body)))
 }
 
-/// The sameness group `group` of the default partition.
+/// Builds a command that writes a sameness group named `group` in the default partition.
 pub fn group(members: &[&str], include_local: bool, default_for_failover: bool) -> Command {
     let members = members.iter().map(|text| consumer(text));
     let members = members

@@ -3,7 +3,7 @@
 use flate2::{Compress, Compression, FlushCompress};
 use std::io;
 
-/// Blocks below this size are too short to sample.
+/// The smallest block whose compressibility is estimated by sampling.
 const SAMPLED_BYTES_MIN: usize = 16 << 10;
 const SAMPLE_BYTES: usize = 128;
 /// Distance between samples. This and [`INDEX_STRIDE`] are prime, so they do not align with records of a fixed size.
@@ -11,16 +11,16 @@ const SAMPLE_STRIDE: usize = 4093;
 /// Distance between the positions that are indexed as match candidates for the samples.
 const INDEX_STRIDE: usize = 31;
 const INDEX_BITS: u32 = 12;
-/// How far back deflate can refer.
+/// Deflate's window size: the maximum distance of a back-reference.
 const WINDOW_BYTES: usize = 32 << 10;
-/// Approximate encoded size of a match.
+/// Approximate encoded size of a deflate back-reference.
 const MATCH_BYTES: usize = 3;
 /// The end of the empty stored block that a sync flush writes.
 const SYNC_MARKER: [u8; 4] = [0, 0, 0xff, 0xff];
 /// A block is compressed only if Huffman coding or back-references are estimated to save at least this fraction.
 const GAIN_MIN: f64 = 1.0 / 16.0;
 
-/// Raw deflate data that ends on a byte boundary and has no final block, so results can be concatenated.
+/// Compresses to raw deflate data that ends on a byte boundary without a final block, so results can be concatenated.
 pub(crate) fn compress(block: &[u8]) -> io::Result<Vec<u8>> {
     if !is_compressible(block) {
         return Ok(store(block));

@@ -11,11 +11,11 @@ use std::{
 };
 use zlib_rs::{Inflate, InflateFlush, Status};
 
-/// Magic, deflate, no flags, no time, fastest compression, unknown system.
+/// The gzip header: magic, deflate method, no flags, no timestamp, fastest compression, unknown OS.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 255];
 /// An empty deflate block that is marked as the last.
 const FINAL_BLOCK: [u8; 2] = [3, 0];
-/// Uncompressed bytes of a block.
+/// Input size of each independently compressed block, in bytes.
 pub(crate) const BLOCK_BYTES: usize = 256 << 10;
 const BLOCKS_PER_THREAD: usize = 4;
 /// zlib's notation for a gzip wrapper around a window of 32 KiB.

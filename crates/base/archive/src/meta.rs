@@ -12,7 +12,7 @@ pub const VERSION: i64 = 1;
 pub struct Meta {
     /// Metadata version: [`VERSION`].
     pub version: i64,
-    /// `<term>-<index>-<milliseconds since 1970>`.
+    /// The snapshot's ID: `<term>-<index>-<milliseconds since 1970>`.
     #[serde(rename = "ID")]
     pub id: String,
     /// Index of the last log entry included in the snapshot.
@@ -37,7 +37,7 @@ pub struct Configuration {
     pub servers: Option<Vec<ConfigurationServer>>,
 }
 
-/// One server.
+/// A server in the snapshot's Raft configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ConfigurationServer {
@@ -46,7 +46,7 @@ pub struct ConfigurationServer {
     /// Node id.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Address of its server port.
+    /// The server's RPC address.
     pub address: String,
 }
 

@@ -20,7 +20,7 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// 64 GiB of state.
+    /// Limits the snapshot's state to 64 GiB.
     fn default() -> Self {
         Self { state_bytes_max: 64 << 30 }
     }
@@ -105,7 +105,7 @@ fn decompress<R: Read>(mut input: R) -> Result<impl Read + use<R>, ArchiveError>
         return Err(ArchiveError::NotGzip);
     }
     input.read_exact(&mut start[2..]).map_err(truncated)?;
-    // The method must be deflate, and the three highest flags are reserved.
+    // In a gzip header, the method must be 8 (deflate) and the three reserved high flag bits must be zero.
     if start[2] != 8 || start[3] >> 5 != 0 {
         return Err(ArchiveError::NotGzip);
     }

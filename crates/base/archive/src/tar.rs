@@ -11,10 +11,10 @@ use tar::{EntryType, Header};
 const BLOCK: usize = 512;
 /// Longest name that fits a header's name field.
 const NAME_MAX: usize = 100;
-/// Mode of every file: archives hold secrets.
+/// The permissions of every archived file: owner only, because archives hold secrets.
 const MODE: u32 = 0o600;
 
-/// Writes files one after the other.
+/// A streaming writer of tar archives.
 pub struct TarWriter<W: Write> {
     out: W,
     /// Unwritten bytes of the current file.
@@ -31,7 +31,7 @@ impl<W: Write> std::fmt::Debug for TarWriter<W> {
 }
 
 impl<W: Write> TarWriter<W> {
-    /// `mtime` is the modification time of every file, in Unix seconds.
+    /// Creates a writer that gives every file the modification time `mtime`, in Unix seconds.
     pub fn new(out: W, mtime: u64) -> Self {
         Self { out, remaining: 0, padding: 0, mtime }
     }
@@ -93,7 +93,7 @@ impl<W: Write> TarWriter<W> {
 
 fn header(name: &str, size: u64, mtime: u64) -> Header {
     let mut header = Header::new_ustar();
-    // `set_path` would normalise the name.
+    // Copy the name directly into the header, because `set_path` would normalise it.
     header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
     header.set_entry_type(EntryType::Regular);
     header.set_mode(MODE);
@@ -124,7 +124,7 @@ pub struct Entry {
     pub size: u64,
 }
 
-/// Reads files one after the other.
+/// A streaming reader of tar archives.
 #[derive(Debug)]
 pub struct TarReader<R: Read> {
     input: R,

@@ -89,7 +89,7 @@ fn each_fault_has_its_words() {
 
 #[test]
 fn a_bomb_is_stopped_at_its_announced_size() {
-    // 4 MiB of zeros in a few kilobytes.
+    // A decompression bomb: 4 MiB of zeros compress to a few kilobytes.
     let (_, bytes) = archive(&vec![0; 4 << 20]);
     assert!(bytes.len() < 64 << 10);
     assert!(matches!(back(&bytes), Err(ArchiveError::TooLarge { name: "state.bin", .. })));
@@ -145,7 +145,7 @@ fn gzip(data: &[u8], threads: usize) -> Vec<u8> {
     writer.finish().unwrap()
 }
 
-/// Decompresses as earlier releases do: the first member, with flate2.
+/// Decompresses as earlier releases do: with flate2, reading only the first gzip member.
 fn gunzip(bytes: &[u8]) -> Vec<u8> {
     let mut data = Vec::new();
     GzDecoder::new(bytes).read_to_end(&mut data).unwrap();

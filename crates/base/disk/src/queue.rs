@@ -45,7 +45,7 @@ enum Outcome {
 pub struct Waiter(Arc<OnceLock<Outcome>>);
 
 impl Waiter {
-    /// Fails if the caller has given up.
+    /// Returns a timeout error if the caller has stopped waiting for this job.
     pub(crate) fn check(&self) -> io::Result<()> {
         if self.0.get() == Some(&Outcome::Abandoned) { Err(timed_out()) } else { Ok(()) }
     }

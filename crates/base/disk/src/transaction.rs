@@ -28,7 +28,7 @@ pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
 }
 
 impl Transaction {
-    /// New files get the permissions `mode`.
+    /// Creates an empty transaction whose new files get the permissions `mode`.
     pub fn new(mode: u32) -> Self {
         Self { files: Vec::new(), mode, is_durable: true }
     }
@@ -160,7 +160,7 @@ mod tests {
         assert!(!dir.join("replaced.tmp").exists());
         fs::remove_dir_all(dir.join("new")).unwrap();
 
-        // The second rename of one path fails, after the other files have changed.
+        // Force a rollback by setting one path twice: its second rename fails after the other files have changed.
         change(dir).set(dir.join("replaced"), Some("again".into())).commit(&Waiter::default()).unwrap_err();
         assert_eq!(contents(dir), before);
 

@@ -3,14 +3,14 @@
 /// Maximum extension bytes stripped from each chunk. Any excess counts towards hyper's limit of 16 KiB of extensions per body.
 const EXTENSION_BYTES_MAX: usize = 1 << 10;
 
-/// A position in a chunked body.
+/// The parser's state within an HTTP/1.1 chunked body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Chunks {
-    /// In the digits of a chunk size.
+    /// Reading the digits of a chunk size.
     Size(u64),
     /// Between the chunk size and the first semicolon.
     AfterSize(u64),
-    /// In the extensions, of which `room` more bytes may be skipped.
+    /// Reading chunk extensions, of which up to `room` more bytes may be skipped.
     Extension { size: u64, room: usize },
     /// In the rest of the chunk size line.
     LineEnd(u64),
@@ -18,11 +18,11 @@ pub(super) enum Chunks {
     Data(u64),
     /// After the last chunk, before a trailer or the empty line.
     Last,
-    /// In a trailer.
+    /// Reading a trailer field.
     Trailer,
-    /// Before the line feed of a trailer.
+    /// Expecting the line feed that ends a trailer field.
     TrailerLineFeed,
-    /// Before the line feed of the empty line.
+    /// Expecting the line feed of the empty line that ends the body.
     LastLineFeed,
 }
 
@@ -31,7 +31,7 @@ pub(super) enum Chunks {
 pub(super) enum Scanned {
     /// A part of the body.
     Part { next: Chunks, length: usize },
-    /// Extensions, without their first semicolon. They never include a line break, so skipping them does not change the framing.
+    /// Chunk extensions, without the first semicolon. They contain no line break, so skipping them preserves the framing.
     Extension { next: Chunks, length: usize },
     /// The end of the body.
     End { length: usize },

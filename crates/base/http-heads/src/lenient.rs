@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use memchr::{memchr, memchr_iter};
 use std::borrow::Cow;
 
-/// Longest target that fits into an `http::Uri`.
+/// Length of the longest request target that fits into an `http::Uri`.
 const TARGET_MAX: usize = u16::MAX as usize - 1;
 /// Number of headers that hyper parses without allocating.
 const HEADERS_PLAIN: usize = 100;
@@ -33,13 +33,13 @@ pub(super) enum HeadKind {
 pub struct Odd {
     /// The client sent a TLS handshake instead of a request.
     pub tls: bool,
-    /// The head exceeds a limit, and hyper got a placeholder. See [`crate::Line::report_oversized`].
+    /// Whether the request head exceeded a limit, so that hyper received a placeholder. See [`crate::Line::report_oversized`].
     pub is_oversized: bool,
     /// A folded header mentions `Content-Length` or `Transfer-Encoding`, so another server may have framed the request differently.
     pub has_folded_framing: bool,
     /// The original request target, if it was replaced with `/`.
     pub(crate) target: Option<Vec<u8>>,
-    /// Headers that hyper did not get.
+    /// Request headers that were removed before the head was passed to hyper.
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
 }
 

@@ -31,13 +31,13 @@ const COALESCE_BYTES_MAX: usize = 16 << 10;
 /// The input expected next on a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Next {
-    /// A head.
+    /// The next bytes are a request head (request line and headers).
     Head,
     /// No input, until hyper reports the body length.
     Request,
     /// This many body bytes, then a head.
     Body(u64),
-    /// The rest of a chunked body, then a head.
+    /// The next bytes are the rest of a chunked body, followed by a request head.
     Chunked(Chunks),
     /// Unknown: all input passes through.
     Anything,
@@ -75,7 +75,7 @@ impl State {
     /// Chooses the action for `bytes`. The first `searched` bytes are known not to end a head. Only [`Step::Pass`] changes the state.
     fn step(&mut self, bytes: &[u8], searched: usize) -> Step {
         let (next, length) = match self.next {
-            // Some clients end a body with an empty line.
+            // Pass over blank lines before a request head, because some clients send one after a body.
             Next::Head if bytes.iter().all(|b| matches!(b, b'\r' | b'\n')) => (Next::Head, bytes.len()),
             Next::Head => match lenient::classify(bytes, searched) {
                 HeadKind::Part if bytes.len() <= self.head_bytes_max => return Step::Wait,
@@ -124,7 +124,7 @@ impl Line {
         self.0.lock().reports_oversized = true;
     }
 
-    /// Passes all further bytes unchanged, because they may belong to another protocol.
+    /// Stops parsing for a protocol upgrade: all further bytes pass through unchanged, as they may not be HTTP.
     pub fn upgrading(&self) {
         self.0.lock().next = Next::Anything;
     }
@@ -138,7 +138,7 @@ impl Line {
 /// The result of [`Heads::poll_ahead`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ahead {
-    /// More bytes.
+    /// The client has sent more bytes.
     Input,
     /// The client has closed its sending side.
     End,
@@ -159,7 +159,7 @@ pub struct Heads<I> {
 }
 
 impl<I> Heads<I> {
-    /// A head that exceeds `head_bytes_max` passes unchanged, so that hyper refuses it.
+    /// Wraps a connection. A request head over `head_bytes_max` passes through unchanged, so that hyper rejects it.
     pub fn new(io: I, head_bytes_max: usize) -> (Self, Arc<Line>) {
         let line = Arc::new(Line(Mutex::new(State {
             next: Next::Head,
@@ -192,7 +192,7 @@ impl<I> Heads<I> {
         self.held.advance(n);
         self.passed -= n;
         if self.held.is_empty() {
-            // Frees the allocation.
+            // Replace the buffer instead of clearing it, to free its allocation.
             self.held = BytesMut::new();
         }
     }

@@ -4,7 +4,7 @@ use crate::{Budget, Error, invalid};
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
 use std::sync::LazyLock;
 
-/// Classes such as `[:alpha:]`, as pairs of first and last character.
+/// The POSIX classes, such as `[:alpha:]`. Each pair of characters in the second string is an inclusive range.
 const POSIX: [(&str, &str); 14] = [
     ("alnum", "09AZaz"),
     ("alpha", "AZaz"),
@@ -21,7 +21,7 @@ const POSIX: [(&str, &str); 14] = [
     ("word", "09AZ__az"),
     ("xdigit", "09AFaf"),
 ];
-/// RE2 knows categories and scripts by these exact names only; `regex-syntax` also takes aliases, which Envoy would reject.
+/// The Unicode categories, by the exact names that RE2 accepts. `regex-syntax` also takes aliases, which Envoy would reject.
 const CATEGORIES: &str =
     "Cc Cf Co L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
 /// The scripts of Unicode 15.0.
@@ -54,7 +54,7 @@ fn lookup(class: &str) -> Option<ClassUnicode> {
     }
 }
 
-/// Letters, ASCII digits and `_`. RE2 refuses symbols such as `Ⓐ`, which `char::is_alphabetic` accepts, and letters newer than its tables.
+/// Whether `c` is a letter, ASCII digit or `_`. Unlike `char::is_alphabetic`, RE2 rejects `Ⓐ` and letters newer than its tables.
 pub(crate) fn allowed_in_group_name(c: char) -> bool {
     static LETTERS: LazyLock<Option<ClassUnicode>> = LazyLock::new(|| lookup(r"[\pL&&\p{age=15.0}]"));
     if c.is_ascii() {
@@ -187,7 +187,7 @@ fn posix(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<Option<Clas
 pub(crate) fn bracketed(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<ClassUnicode, Error> {
     let negate = eat(rest, "^");
     let mut ranges = Vec::new();
-    // A `]` in first place is a literal.
+    // Parse one item before looking for `]`, which is a literal at the start of a class.
     loop {
         let item = if let Some(class) = posix(rest, fold, budget)? {
             class

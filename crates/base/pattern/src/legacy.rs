@@ -61,7 +61,7 @@ struct Classes<'a> {
     budget: &'a mut Budget,
     /// Whether `(?i)` has appeared so far.
     ignore_case: bool,
-    /// An upper bound on the code points of the current class.
+    /// An upper bound on the number of code points in the current character class.
     width: u64,
 }
 
@@ -113,7 +113,7 @@ impl ast::Visitor for Classes<'_> {
             ClassSetItem::Unicode(_) | ClassSetItem::Bracketed(_) => {
                 self.table(char::MAX.into()).and_then(|()| self.fold())
             }
-            // Each item makes the translator sort the class again.
+            // Charge the budget for each item, because the `regex-syntax` translator sorts the class again after every one.
             ClassSetItem::Range(range) => {
                 self.width += u64::from(range.end.c) - u64::from(range.start.c);
                 self.budget.spend(32)

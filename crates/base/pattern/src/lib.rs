@@ -26,18 +26,18 @@ pub const CAPTURE_SIZE_MAX: u64 = 1_000_000;
 /// Why an expression was refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
-    /// Not RE2 syntax.
+    /// The expression is not valid RE2 syntax.
     #[error("{0}")]
     Syntax(String),
-    /// Larger than [`SIZE_MAX`], or than the rest of a shared [`Budget`].
+    /// The expression's size exceeds [`SIZE_MAX`], or what remains of a shared [`Budget`].
     #[error("expression too large: use fewer or smaller repetitions and Unicode classes")]
     TooLarge,
-    /// Nested deeper than [`NESTING_MAX`].
+    /// The expression is nested deeper than [`NESTING_MAX`].
     #[error("expression nests deeper than {NESTING_MAX} levels")]
     TooDeep,
 }
 
-/// The size that a set of expressions may have in total.
+/// The remaining allowance for the combined size of a set of regular expressions.
 #[derive(Debug)]
 pub struct Budget(u64);
 
@@ -134,7 +134,7 @@ impl Regex {
     /// See [`Error`].
     pub fn capturing(text: &str, dialect: Dialect) -> Result<Self, Error> {
         let (hir, size) = read(text, dialect, &mut Budget::default())?;
-        // The matcher keeps the position of every group for every state.
+        // Limit size times group count, because the matcher stores every capture group's position for every NFA state.
         if size.saturating_mul(hir.properties().explicit_captures_len() as u64) > CAPTURE_SIZE_MAX {
             return Err(Error::TooLarge);
         }

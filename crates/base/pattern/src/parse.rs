@@ -25,15 +25,15 @@ struct Extent {
     depth: usize,
 }
 
-/// An open group, or the whole expression.
+/// Parser state for a group whose `)` has not been reached yet, or for the whole expression.
 #[derive(Default)]
 struct Group {
     capture: Option<u32>,
     flags: Flags,
-    /// The finished alternatives, and their extent.
+    /// The `|` alternatives parsed so far. `extent` measures them together.
     branches: Vec<Hir>,
     extent: Extent,
-    /// The current alternative.
+    /// The items of the `|` alternative that is being parsed.
     items: Vec<(Hir, Extent)>,
 }
 

@@ -79,7 +79,7 @@ impl Feature {
     }
 }
 
-/// An operating system lacks a feature.
+/// The error for a feature that an operating system does not support.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("{} is not supported on {os}; {}", feature.describe().0, feature.describe().2)]
 pub struct Unsupported {

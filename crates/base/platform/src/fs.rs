@@ -28,7 +28,7 @@ pub const NULL_DEVICE: &str = if cfg!(windows) { "NUL" } else { "/dev/null" };
 /// How [`create`] treats an existing file. The file always keeps its permissions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Existing {
-    /// Fails with `AlreadyExists`.
+    /// Fail with `AlreadyExists` if the file exists.
     Refuse,
     /// Truncates the file.
     Truncate,
@@ -53,9 +53,9 @@ impl Existing {
 /// The size of a file system.
 #[derive(Clone, Copy, Debug)]
 pub struct Space {
-    /// In bytes. Some network file systems report 0.
+    /// Total capacity in bytes. Some network file systems report 0.
     pub total: u64,
-    /// In bytes.
+    /// Used space in bytes.
     pub used: u64,
     /// The bytes that this user may still write.
     pub available: u64,

@@ -16,7 +16,7 @@ use crate::Os;
 use std::{collections::BTreeMap, io, process::Stdio};
 use tokio::process::Command;
 
-/// How a [`Group`] relates to this process.
+/// Options for spawning a child process as a [`Group`].
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Options {
     /// The child may read from our terminal. On Unix, a child with a terminal must share our process group, so we can signal only the child
@@ -112,7 +112,7 @@ pub fn set_thread_nice(nice: i32) -> io::Result<()> {
     }
 }
 
-/// The error of a process at its limit of open files.
+/// Returns the OS error that a process gets when it reaches its limit of open files.
 pub fn out_of_descriptors() -> io::Error {
     io::Error::from_raw_os_error(OUT_OF_DESCRIPTORS[0])
 }

@@ -13,11 +13,11 @@ pub use windows::Signals;
 /// A signal. Signals without an equivalent Windows event never occur on Windows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Signal {
-    /// SIGINT; Ctrl+C, Ctrl+Break, or the stop of a service.
+    /// SIGINT. On Windows: Ctrl+C, Ctrl+Break, or a request to stop the service.
     Interrupt,
-    /// SIGTERM; the console closes, or its system shuts down.
+    /// SIGTERM. On Windows: the console closes, or the system shuts down.
     Terminate,
-    /// SIGHUP; the service control `paramchange`.
+    /// SIGHUP. On Windows: the service control `paramchange`.
     Hangup,
     /// SIGQUIT.
     Quit,

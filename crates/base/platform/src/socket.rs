@@ -122,7 +122,7 @@ mod tests {
         assert!(listen(&address).is_err());
         let mut client = tcp()?;
         client.connect(&address)?;
-        // The side that closes first keeps the connection in TIME_WAIT.
+        // Close the server side first, which leaves a connection on the listening port in TIME_WAIT.
         drop(first.accept()?);
         assert_eq!(client.read(&mut [0])?, 0);
         drop((client, first));

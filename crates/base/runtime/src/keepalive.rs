@@ -24,7 +24,7 @@ pub fn detect_dead_peer(socket: &impl AsSocket) {
 
 fn configure(socket: &impl AsSocket) -> io::Result<()> {
     set_keepalive(socket, &TcpKeepalive::new().with_time(IDLE).with_interval(INTERVAL), Some(PROBES))?;
-    // Keepalive probes are not sent while data is unacknowledged.
+    // Also limit the retransmission time, because TCP sends no keepalive probes while data is unacknowledged.
     limit_retransmission(&SockRef::from(socket), DEAD_PEER_TIMEOUT)
 }
 

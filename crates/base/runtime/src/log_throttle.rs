@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Allows the first line, and then one every ten seconds.
+/// A rate limiter that allows the first log line, and then one every ten seconds.
 #[derive(Default, Debug)]
 pub struct LogThrottle {
     logged_at: Option<Instant>,

@@ -43,18 +43,18 @@ impl Pool {
     }
 }
 
-/// Bounds concurrent lookups, and shares one lookup among the callers that need the same name. Results are not cached.
+/// A host name resolver that bounds concurrent lookups and coalesces those for the same name. Results are not cached.
 pub struct Resolver {
     resolve: fn(&str) -> Addresses,
     timeout_min: Duration,
-    /// Indexed by [`Pool`].
+    /// The semaphores that limit the lookup threads, one per [`Pool`].
     threads: [Semaphore; 3],
     running: Mutex<BTreeMap<String, Pending>>,
     slow_names: Mutex<BTreeMap<String, Pool>>,
 }
 
 impl Resolver {
-    /// A resolver with its own limits.
+    /// Creates a resolver that uses the system's name lookup and has its own concurrency limits.
     pub const fn system() -> Self {
         Self::new(|host| Ok((host, 0).to_socket_addrs()?.collect()), LOOKUPS_MAX, TIMEOUT_MIN)
     }

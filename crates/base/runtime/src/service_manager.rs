@@ -79,7 +79,7 @@ impl ServiceManager {
     }
 }
 
-/// A path, or `@name` in the abstract namespace.
+/// Parses the address of systemd's notify socket: a path, or `@name` in the abstract namespace.
 fn address(name: &OsStr) -> io::Result<SockAddr> {
     match name.as_encoded_bytes() {
         [b'/', ..] => SockAddr::unix(name),

@@ -96,7 +96,7 @@ pub fn udp(addr: SocketAddr, shared: bool) -> io::Result<std::net::UdpSocket> {
     Ok(socket.into())
 }
 
-/// One socket, or one for each family.
+/// The sockets of one listen address: a single socket, or one each for IPv4 and IPv6.
 struct Both<T>(T, Option<T>);
 
 impl<T> Both<T> {

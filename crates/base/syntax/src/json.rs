@@ -1,4 +1,4 @@
-//! JSON files. Duplicate keys: the last wins. No comments.
+//! Parses JSON files. The last of duplicate keys wins, and comments are not allowed.
 
 use super::{DEPTH_MAX, Data, Member, Node, SyntaxError, is_wrong_quote, position};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};

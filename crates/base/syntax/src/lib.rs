@@ -12,7 +12,7 @@ pub use spelling::nearest;
 
 use std::fmt;
 
-/// Syntax of a source.
+/// The syntax in which a source text is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
     /// HCL version 1.
@@ -33,7 +33,7 @@ pub struct Node {
     pub data: Data,
 }
 
-/// A value as written.
+/// A parsed HCL or JSON value, with the type that it has in the source text.
 #[derive(Clone, PartialEq)]
 pub enum Data {
     /// `null` (JSON only).
@@ -42,11 +42,11 @@ pub enum Data {
     Bool(bool),
     /// Whole number.
     Int(i64),
-    /// Any other number.
+    /// A number that is not represented as `Int`.
     Float(f64),
     /// Text.
     Text(String),
-    /// List; in HCL also every block, as a list of the blocks of that name.
+    /// A list. HCL blocks also parse to lists, with one element per block of the same name.
     List(Vec<Node>),
     /// Object, keys in order of first appearance.
     Object(Vec<Member>),
@@ -64,7 +64,7 @@ pub struct Member {
 }
 
 impl Data {
-    /// Name of the type in messages.
+    /// Returns the name of the value's type, for error messages.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -78,7 +78,7 @@ impl Data {
     }
 }
 
-/// Values may be secrets: only the shape is shown.
+/// Prints only the type and the line number, because values may be secrets.
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}", self.data.type_name(), self.line)

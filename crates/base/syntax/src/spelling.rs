@@ -16,7 +16,7 @@ pub fn nearest<'a>(written: &str, known: impl IntoIterator<Item = &'a str>) -> O
     ranked.filter(|(distance, length, _)| *distance <= (length / 3).clamp(1, 4)).min().map(|(.., word)| word)
 }
 
-/// Lower case without separators, so that `LogLevel` and `log-level` are near to `log_level`.
+/// Lower-cases a word and strips separators, so that `LogLevel` and `log-level` match `log_level`.
 fn plain(word: &str) -> String {
     word.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }

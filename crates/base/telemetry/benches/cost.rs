@@ -13,7 +13,7 @@ use telemetry::{Metrics, MetricsConfig};
 
 const TIMES: u32 = 2_000_000;
 
-/// Nanoseconds for one call, on `threads` threads at a time; the best of five runs.
+/// Returns the nanoseconds per `call` with `threads` concurrent threads, as the best of five runs.
 fn measure(threads: usize, call: impl Fn(u32) + Sync) -> f64 {
     let run = || {
         let begun = Instant::now();

@@ -27,7 +27,7 @@ const QUIET_MS: u64 = 60_000;
 /// An audit log destination (`audit.sink`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditSink {
-    /// A file; `/dev/stdout` and `/dev/stderr` are the agent's own output.
+    /// The path of the audit log file. `/dev/stdout` and `/dev/stderr` mean the agent's own output streams.
     pub path: PathBuf,
     /// Permissions of new files.
     pub mode: u32,
@@ -35,7 +35,7 @@ pub struct AuditSink {
     pub rotate_after: Duration,
     /// `rotate_bytes`; 0 disables rotation by size.
     pub rotate_bytes: u64,
-    /// `rotate_max_files`: old files kept; 0 = all.
+    /// How many rotated files to keep (`rotate_max_files`); 0 keeps all.
     pub max_files: i64,
 }
 
@@ -60,7 +60,7 @@ enum Job {
     Flush(SyncSender<()>),
 }
 
-/// The running audit log. Clones share it; [`Audit::flush`] before the process ends.
+/// A handle to the audit log, which its clones share. Call [`Audit::flush`] before the process exits.
 #[derive(Clone, Debug)]
 pub struct Audit {
     jobs: SyncSender<Job>,

@@ -14,7 +14,7 @@ pub(crate) struct Rotation {
     pub(crate) after: Duration,
     /// Size at which a file is rotated; 0 means no limit.
     pub(crate) bytes: u64,
-    /// Old files kept; 0 = all, negative = none.
+    /// How many rotated files to keep: 0 keeps all, and a negative number keeps none.
     pub(crate) max_files: i64,
     /// Whether the active file's name includes a timestamp, like those of rotated files.
     pub(crate) stamped: bool,
@@ -120,7 +120,7 @@ impl RotatedFile {
         errors.into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// Old files with their time stamps.
+    /// Lists the rotated files with their timestamps.
     fn rotated(&self) -> io::Result<Vec<(u128, PathBuf)>> {
         let (stem, ext) = parts(&self.path);
         let dir = self.path.parent().filter(|d| !d.as_os_str().is_empty()).unwrap_or(Path::new("."));

@@ -147,7 +147,7 @@ extensible! {
         pub name: Str,
         /// Human-readable description.
         pub description: Str,
-        /// HCL or JSON, as it was written.
+        /// The policy's rules in HCL or JSON, exactly as submitted.
         pub rules: Str,
         /// Datacenters where this applies; empty means all.
         pub datacenters: Vec<Str>,
@@ -185,7 +185,7 @@ extensible! {
     pub struct AuthMethod {
         /// The name, unique within its namespace.
         pub name: Str,
-        /// `jwt`, `oidc`, `kubernetes`, `aws-iam`.
+        /// The auth method's type: `jwt`, `oidc`, `kubernetes` or `aws-iam`.
         pub kind: Str,
         /// Name shown in user interfaces.
         pub display_name: Str,
@@ -193,7 +193,7 @@ extensible! {
         pub description: Str,
         /// TTL of the tokens that it creates, in nanoseconds; 0 means no expiry.
         pub max_token_ttl_ns: u64,
-        /// `local`, `global`, or `""` for `local`.
+        /// The scope of the tokens that a login creates: `local` or `global`. Empty means `local`.
         pub token_locality: Str,
         /// Type-specific configuration.
         pub config: Option<Opaque>,
@@ -219,7 +219,7 @@ extensible! {
         pub auth_method: Str,
         /// Filter expression over the identity's attributes; empty matches every identity.
         pub selector: Str,
-        /// `service`, `node`, `role`, `policy`, `templated-policy`.
+        /// What the rule binds a token to: `service`, `node`, `role`, `policy` or `templated-policy`.
         pub bind_type: Str,
         /// Name of the bind target, with `${…}` interpolation.
         pub bind_name: Str,
@@ -425,7 +425,7 @@ pub struct AclReplica {
 }
 
 impl AclReplica {
-    /// Adds a row to remove.
+    /// Adds a policy, role or token to the lists of objects to delete.
     pub fn remove(&mut self, key: ReplicaKey) {
         match key {
             ReplicaKey::Policy(id) => self.policies_gone.push(id),
@@ -439,7 +439,7 @@ impl AclReplica {
         self.policies_gone.len() + self.roles_gone.len() + self.tokens_gone.len()
     }
 
-    /// Modify indexes of the rows to store.
+    /// Returns the modify indexes of the policies, roles and tokens to store.
     pub fn indexes(&self) -> impl Iterator<Item = u64> {
         let (policies, roles) = (self.policies.iter().map(|p| p.index), self.roles.iter().map(|r| r.index));
         policies.chain(roles).chain(self.tokens.iter().map(|t| t.index)).map(|index| index.modify)
@@ -478,22 +478,22 @@ pub enum AclQuery {
     },
     /// Tokens that match all non-empty filters.
     Tokens {
-        /// Id of a policy.
+        /// Selects only the tokens linked to the policy with this ID.
         policy: Str,
-        /// Id of a role.
+        /// Selects only the tokens linked to the role with this ID.
         role: Str,
-        /// Name of an auth method.
+        /// Selects only the tokens created by this auth method.
         auth_method: Str,
-        /// Name of a service identity.
+        /// Selects only the tokens with a service identity of this name.
         service: Str,
     },
     /// One policy by id, or by name.
     Policy {
         /// Partition and namespace.
         tenancy: Tenancy,
-        /// Id, `""` to look by name.
+        /// The policy's ID, or empty to look the policy up by name.
         id: Str,
-        /// Name.
+        /// The policy's name, used if `id` is empty.
         name: Str,
     },
     /// Policies.
@@ -505,16 +505,16 @@ pub enum AclQuery {
     Role {
         /// Partition and namespace.
         tenancy: Tenancy,
-        /// Id, `""` to look by name.
+        /// The role's ID, or empty to look the role up by name.
         id: Str,
-        /// Name.
+        /// The role's name, used if `id` is empty.
         name: Str,
     },
     /// All roles, or the roles linked to a policy.
     Roles {
         /// Partition and namespace.
         tenancy: Tenancy,
-        /// Id of the policy, `""` for all roles.
+        /// Selects only the roles linked to the policy with this ID; empty selects all roles.
         policy: Str,
     },
     /// One auth method.
@@ -538,7 +538,7 @@ pub enum AclQuery {
     BindingRules {
         /// Partition and namespace.
         tenancy: Tenancy,
-        /// Name of the method, `""` for all.
+        /// Selects only the binding rules of this auth method; empty selects all rules.
         auth_method: Str,
     },
     /// The caller's token with its roles and policies, for an agent that authorizes locally. Needs no permission.
@@ -568,13 +568,13 @@ pub enum AclQuery {
     TokensIn {
         /// Partition and namespace.
         tenancy: Tenancy,
-        /// Id of a policy.
+        /// Selects only the tokens linked to the policy with this ID.
         policy: Str,
-        /// Id of a role.
+        /// Selects only the tokens linked to the role with this ID.
         role: Str,
-        /// Name of an auth method.
+        /// Selects only the tokens created by this auth method.
         auth_method: Str,
-        /// Name of a service identity.
+        /// Selects only the tokens with a service identity of this name.
         service: Str,
     },
 }
@@ -588,7 +588,7 @@ pub enum AclAnswer {
     Roles(Vec<Arc<AclRole>>),
     AuthMethods(Vec<Arc<AuthMethod>>),
     BindingRules(Vec<Arc<BindingRule>>),
-    /// `None`: there is no such token.
+    /// The resolved token with its policies, or `None` if the token does not exist.
     Resolved(Option<Box<Resolved>>),
     Replica(Box<AclReplica>),
     Expired(Vec<Str>),

@@ -9,17 +9,17 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Asks for the changes of a listing. The index of the response is the `since` of the next query.
+/// A query for the incremental changes to a listing. Pass each response's index as `since` in the next query.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct ChangesQuery {
-    /// A query for which [`Query::has_changes`] holds.
+    /// The list query whose changes are requested. It must satisfy [`Query::has_changes`].
     #[serde(deserialize_with = "crate::codec::nested")]
     pub listing: Query,
     /// The index at which the client's copy of the listing is current. 0 requests all rows.
     pub since: u64,
     /// The [`Changes::epoch`] of the client's copy, if known.
     pub epoch: Option<u64>,
-    /// Return all rows instead of [`Rows::ListAgain`].
+    /// Whether to return all rows, instead of [`Rows::ListAgain`], when no delta can be computed.
     pub relist: bool,
 }
 
@@ -67,7 +67,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Whether a blocking query keeps waiting.
+    /// Whether the result is an empty delta, in which case a blocking query keeps waiting.
     pub fn is_unchanged(&self) -> bool {
         self.modified == 0 && matches!(self.rows, Rows::Delta { .. })
     }
@@ -81,15 +81,15 @@ pub enum Rows {
         /// The listing.
         #[serde(deserialize_with = "crate::codec::nested")]
         rows: QueryResult,
-        /// Why this is not a delta. `None` if all rows were asked for.
+        /// Why the full listing was sent instead of a delta. `None` if the client asked for all rows.
         gap: Option<Gap>,
     },
     /// Updates the replica. No row is in both lists.
     Delta {
-        /// Rows to insert or replace, in the form of the listing.
+        /// The rows to insert or replace, as the same `QueryResult` variant that the full listing uses.
         #[serde(deserialize_with = "crate::codec::nested")]
         changed: QueryResult,
-        /// Rows to remove. The client may lack some of them.
+        /// The rows to remove, which may include rows that the client never received.
         deleted: Vec<RowId>,
     },
     /// The client must discard its replica and request all rows.
@@ -108,13 +108,13 @@ pub enum Gap {
     /// Permissions changed, so the client may lack readable rows or hold unreadable ones.
     #[error("the token's permissions changed after this index")]
     Permissions,
-    /// See [`Changes::epoch`].
+    /// The client's epoch differs from the current [`Changes::epoch`].
     #[error("the epoch belongs to another cluster, token or default ACL policy")]
     Epoch,
-    /// The index is from another cluster, or this server lags.
+    /// The client's index is ahead of this server's: it comes from another cluster, or this server lags.
     #[error("the server has not reached this index")]
     Ahead,
-    /// The listing involves a terminating gateway, or the server is of an earlier release.
+    /// Changes are not tracked, because the listing involves a terminating gateway or the server runs an earlier release.
     #[error("the server does not track the changes of this listing")]
     Untracked,
 }

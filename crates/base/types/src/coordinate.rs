@@ -4,11 +4,11 @@ use crate::names::{NodeName, Str, Tenancy};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Dimensions of the space, without height.
+/// The number of Euclidean dimensions of a Vivaldi coordinate, not counting its height.
 pub const DIMENSIONS: usize = 8;
 /// The maximum error estimate, which a new coordinate starts with.
 pub const ERROR_MAX: f64 = 1.5;
-/// Smallest height, seconds.
+/// The minimum height component of a Vivaldi coordinate, in seconds.
 pub const HEIGHT_MIN: f64 = 10.0e-6;
 
 /// A network coordinate. All values are in seconds, except the unitless `error`.
@@ -36,7 +36,7 @@ impl Coordinate {
         self.vec.iter().chain([&self.error, &self.adjustment, &self.height]).all(|v| v.is_finite())
     }
 
-    /// Distance without adjustments, seconds.
+    /// Estimates the round-trip time to `other` in seconds, ignoring both coordinates' adjustment terms.
     pub fn raw_distance(&self, other: &Self) -> f64 {
         let squares: f64 = self.vec.iter().zip(&other.vec).map(|(a, b)| (a - b) * (a - b)).sum();
         squares.sqrt() + self.height + other.height

@@ -28,7 +28,7 @@ pub struct UserEvent {
     pub tag_filter: Str,
     /// [`VERSION`] of the sender.
     pub version: u32,
-    /// Lamport time, 0 before it was fired.
+    /// The event's Lamport time; 0 until the event is fired.
     pub ltime: u64,
 }
 

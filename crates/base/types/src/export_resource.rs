@@ -14,7 +14,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Size limit of all resources of a partition, as JSON.
+/// Maximum combined size of a partition's export resources, in bytes of JSON.
 pub const RESOURCES_BYTES_MAX: usize = 24 << 10;
 
 /// The scope of an export resource.
@@ -51,7 +51,7 @@ impl ResourceKind {
 pub struct ResourceId {
     /// The scope of the export.
     pub kind: ResourceKind,
-    /// `*` for [`ResourceKind::Partition`].
+    /// The resource's namespace; `*` for [`ResourceKind::Partition`].
     pub namespace: Str,
     /// Resource name.
     pub name: Str,
@@ -81,14 +81,14 @@ impl Consumer {
 }
 
 extensible! {
-    /// One resource.
+    /// A resource of the multicluster API, which exports services to peers or other partitions.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ExportResource {
         /// Identifies the resource in its partition.
         pub id: ResourceId,
         /// Unique ID, stable until the resource is deleted.
         pub uid: Str,
-        /// Rises with each write.
+        /// The resource's version, which increases with each write.
         pub version: u64,
         /// The client's metadata.
         pub metadata: Map,
@@ -157,7 +157,7 @@ pub enum ExportOutcome {
     Deleted,
     /// No resource had to change.
     Unchanged,
-    /// The stored resource has another version.
+    /// The write was rejected because its expected version differs from the stored resource's.
     Conflict,
     /// The resources would exceed [`RESOURCES_BYTES_MAX`].
     TooLarge,
@@ -253,7 +253,7 @@ impl ExportSet {
         (!is_empty).then(|| self.clone().into_entry())
     }
 
-    /// The entry, even if it is empty.
+    /// Converts into the `exported-services` config entry, even if nothing is exported.
     pub fn into_entry(self) -> ConfigEntry {
         ConfigEntry { body: EntryBody::ExportedServices(Box::new(self.body)), ..self.head }
     }
@@ -320,7 +320,7 @@ impl ExportSet {
     }
 }
 
-/// Namespace and name of an item.
+/// Returns the lower-cased namespace and the name of an exported service.
 fn key(item: &ExportedService) -> (Str, Str) {
     let namespace = if item.namespace.is_empty() { DEFAULT } else { item.namespace.as_str() };
     (fold(namespace), item.name.clone())

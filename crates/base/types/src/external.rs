@@ -9,7 +9,7 @@ pub const FORMAT: u8 = 5;
 /// Maximum number of results in one [`ExternalOp::Report`].
 pub const RESULTS_MAX: usize = 256;
 
-/// Changes the checkers or the external checks of a partition.
+/// A Raft command that updates a partition's external checks, or the agents that run them (checkers).
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ExternalCommand {
     /// The partition.
@@ -18,24 +18,24 @@ pub struct ExternalCommand {
     pub op: ExternalOp,
 }
 
-/// See [`ExternalCommand`].
+/// The operation of an [`ExternalCommand`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum ExternalOp {
-    /// A checker's heartbeat, with the results that differ from the catalog.
+    /// A heartbeat from an agent that runs external checks, with the check results that differ from the catalog.
     Report {
         /// The checker's node name.
         checker: Str,
         /// Check results, each applied independently.
         results: Vec<CheckResult>,
     },
-    /// Removes a silent checker, unless it has reported again.
+    /// Removes a checker agent whose heartbeats have stopped, unless it has reported again in the meantime.
     Expire {
         /// The checker's node name.
         checker: Str,
         /// The [`Checker::heartbeat`] that the leader saw when it decided to expire the checker.
         heartbeat: u64,
     },
-    /// If the partition has lost all its checkers, turns a batch of its external checks critical.
+    /// Marks a batch of the partition's external checks as critical if no agent is left to run them.
     FailUnchecked,
     /// Clears the record that the partition had checkers, so that its external checks are not marked critical for lack of a checker.
     Release,
@@ -60,10 +60,10 @@ pub struct CheckResult {
     pub deregisters: bool,
 }
 
-/// Reads about external checks. These queries never block.
+/// A query about external checks and the agents that run them. It never blocks.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum ExternalQuery {
-    /// The partitions that have or had checkers.
+    /// Lists the partitions in which agents run external checks, or once did.
     Partitions {
         /// Whether to fill in [`Checker::checks`], which visits every node.
         count_checks: bool,
@@ -109,7 +109,7 @@ pub struct CheckedPartition {
 pub struct Checker {
     /// The checker's node name.
     pub name: Str,
-    /// The index of its last report.
+    /// The Raft index of the agent's last report.
     pub heartbeat: u64,
     /// The number of assigned checks.
     pub checks: u64,

@@ -52,10 +52,10 @@ pub fn needs(format: u8, understood: u8) -> String {
     format!("needs a version of praetor that understands format {format}, this one understands {understood}")
 }
 
-/// The objects of one kind that require one format.
+/// The stored objects of one kind that require a particular format version.
 #[derive(Clone, Default, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Requirement {
-    /// The format.
+    /// The format version that the objects require.
     pub format: u8,
     /// The kind of object, as `snapshot inspect` names it.
     pub kind: String,

@@ -46,7 +46,7 @@ pub enum RetentionError {
 }
 
 impl Retention {
-    /// Checks the ranges.
+    /// Checks that each retention setting is within its allowed range.
     ///
     /// # Errors
     /// The first field that is out of range.
@@ -66,13 +66,13 @@ impl Retention {
 /// When a version was written, and by whom.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Unix milliseconds; 0 if unknown.
+    /// The time of the write in Unix milliseconds; 0 if unknown.
     pub time_ms: u64,
     /// Accessor ID of the writer's token. Empty without ACLs and for the servers' own writes.
     pub accessor: Str,
 }
 
-/// Changes the history.
+/// A Raft command that configures or prunes the KV history.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum HistoryCommand {
     /// Starts to keep the history of a prefix, or changes its retention.
@@ -95,7 +95,7 @@ pub enum HistoryCommand {
     Purge {
         /// The keys to purge.
         keys: KeyRange,
-        /// The highest index to remove.
+        /// Versions up to and including this Raft index are removed.
         through: u64,
     },
     /// Removes the versions that are too old.
@@ -105,7 +105,7 @@ pub enum HistoryCommand {
     },
 }
 
-/// Reads the history. These queries never block.
+/// A query of the KV history. It never blocks.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum HistoryQuery {
     /// The prefixes with history in one namespace, or in all namespaces if `None`.
@@ -118,7 +118,7 @@ pub enum HistoryQuery {
         tenancy: Tenancy,
         /// The key.
         key: Str,
-        /// The index.
+        /// The Raft index at which to read the key.
         at: u64,
     },
 }
@@ -130,7 +130,7 @@ pub enum HistoryRows {
     Prefixes(Vec<HistoryPrefix>),
     /// Sorted by key, then newest first.
     Versions(Vec<Version>),
-    /// `None` if the key did not exist.
+    /// The KV entry at the requested index; `None` if the key did not exist then.
     Entry(Option<Arc<KvEntry>>),
     /// No history is kept for these keys.
     Disabled,

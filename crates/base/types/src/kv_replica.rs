@@ -18,14 +18,14 @@ pub struct ReplicaPrefix {
     pub created: u64,
     /// The local index of the last [`ReplicaOp::Apply`], or `created`.
     pub revision: u64,
-    /// `None` until the first listing is complete.
+    /// How far replication has progressed; `None` until the initial full sync is complete.
     pub position: Option<Position>,
 }
 
-/// How current a replica is.
+/// The point in the primary datacenter's history up to which a KV prefix has been replicated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Position {
-    /// The index of the primary datacenter.
+    /// The primary datacenter's Raft index up to which the prefix has been replicated.
     pub index: u64,
     /// When the primary answered, in Unix milliseconds.
     pub time_ms: u64,
@@ -42,7 +42,7 @@ pub struct ReplicaCommand {
     pub op: ReplicaOp,
 }
 
-/// See [`ReplicaCommand`].
+/// The operation of a [`ReplicaCommand`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum ReplicaOp {
     /// Makes the prefix read-only, and starts to replicate it.

@@ -38,7 +38,7 @@ pub struct Login {
     pub method: Str,
     /// The credential to verify.
     pub bearer: SecretToken,
-    /// Kept in the description of the token.
+    /// Login metadata, which is recorded in the new token's description.
     pub meta: Map,
 }
 
@@ -53,7 +53,7 @@ pub struct OidcStart {
     pub redirect_uri: Str,
     /// An optional secret that the client must present again in the callback.
     pub client_nonce: SecretToken,
-    /// Kept in the description of the token.
+    /// Login metadata, which is recorded in the new token's description.
     pub meta: Map,
 }
 

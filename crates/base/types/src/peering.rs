@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 pub use crate::record::PeerMeta;
 
-/// The format that everything in this module needs.
+/// The minimum format version for all peering records, commands and queries.
 pub const FORMAT: u8 = 3;
 /// Suffix of the synthetic service through which an imported service is reached in the mesh.
 pub const SIDECAR_SUFFIX: &str = "-sidecar-proxy";
@@ -19,10 +19,10 @@ pub const SIDECAR_SUFFIX: &str = "-sidecar-proxy";
 /// State of a peering. `Active` and `Failing` describe the leader's stream and are never stored.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PeeringState {
-    /// A token was generated.
+    /// This cluster has generated a peering token for the peer to use.
     #[default]
     Pending,
-    /// A token was submitted.
+    /// This cluster has been given the peer's token to establish the peering.
     Establishing,
     /// The stream is open.
     Active,
@@ -73,7 +73,7 @@ extensible! {
         pub meta: Map,
         /// Stored state.
         pub state: PeeringState,
-        /// ID of the acceptor's record. Empty on the acceptor.
+        /// The peering's ID in the accepting cluster. Empty if this cluster is the acceptor.
         pub peer_id: Str,
         /// The peer's CA roots.
         pub peer_ca_pems: Vec<Str>,
@@ -94,7 +94,7 @@ extensible! {
 }
 
 impl Peering {
-    /// Whether this side dials.
+    /// Whether this cluster is the dialer of the peering, rather than the acceptor.
     pub fn is_dialer(&self) -> bool {
         !self.peer_id.is_empty()
     }
@@ -120,7 +120,7 @@ pub struct PeeringSecrets {
     pub establishment: SecretToken,
     /// A stream secret that was issued in exchange for the establishment secret and is not yet used. Acceptor only.
     pub pending: SecretToken,
-    /// Authenticates the stream.
+    /// The current stream secret, with which the dialer authenticates its replication stream.
     pub active: SecretToken,
 }
 
@@ -164,18 +164,18 @@ extensible! {
 /// A peering write by the leader. A command with an `id` requires that peering to exist. Except for `Purge`, it must also be live.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PeeringCommand {
-    /// Stores an acceptor's record and a new establishment secret. An existing record keeps its ID, stream secrets and imports.
+    /// Stores a peering on the acceptor, with a new establishment secret. An existing one keeps its ID, stream secrets and imports.
     Accept {
         /// Only `id`, `name`, `partition` and `meta` are used.
         peering: Box<Peering>,
         /// The establishment secret.
         secret: SecretToken,
     },
-    /// Stores a dialer's record. An existing record keeps its ID, stream secret and imports.
+    /// Stores a peering on the dialer. An existing peering keeps its ID, stream secret and imports.
     Dial(Box<Peering>),
     /// Acceptor: replaces the establishment secret by a pending stream secret. Returns `Bool(false)` if `establishment` is wrong.
     Exchange {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
         /// The secret that the dialer presented.
         establishment: SecretToken,
@@ -184,7 +184,7 @@ pub enum PeeringCommand {
     },
     /// Acceptor: makes the pending secret the active one. Returns `Bool(false)` if `pending` is wrong.
     Promote {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
         /// The secret that the dialer presented.
         pending: SecretToken,
@@ -193,7 +193,7 @@ pub enum PeeringCommand {
     },
     /// Dialer: stores the stream secret.
     SetStreamSecret {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
         /// The secret.
         secret: SecretToken,
@@ -201,35 +201,35 @@ pub enum PeeringCommand {
     /// Stores the peer's trust bundle, and copies its roots to `peer_ca_pems`. Rejected if the trust domain is this cluster's own, or if
     /// another peering in the partition has the same trust domain with different roots.
     SetTrustBundle {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
-        /// `peer`, `partition` and `index` are overwritten.
+        /// The trust bundle to store. Its `peer`, `partition` and `index` fields are overwritten.
         bundle: Box<TrustBundle>,
     },
     /// Dialer: replaces `peer_server_addresses`.
     SetServerAddresses {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
         /// The addresses.
         addresses: Vec<Str>,
     },
     /// Changes imported instances.
     Import {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
         /// The changes, in order.
         imports: Vec<Import>,
     },
-    /// Stores the names that the peer exports. It removes no instance: the leader does that with `Import`.
+    /// Stores the names of the services that the peer exports. The leader removes instances separately, with `Import`.
     SetImportedNames {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
-        /// Namespace and name, sorted.
+        /// The namespace and name of each service that the peer exports, sorted.
         names: Vec<(Str, Str)>,
     },
     /// The peer ended the peering: marks it `Terminated`, and drops its secrets and trust bundle.
     Terminate {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
     },
     /// Marks a peering `Deleting` and drops its trust bundle. An unknown name is not an error.
@@ -241,7 +241,7 @@ pub enum PeeringCommand {
     },
     /// Removes imported rows of a peering that is not live. When none are left, it removes a `Deleting` record and returns `Bool(true)`.
     Purge {
-        /// The peering.
+        /// The peering's ID.
         id: Str,
         /// Maximum number of instances to remove.
         limit: u32,
@@ -289,18 +289,18 @@ impl PeeringQuery {
     }
 }
 
-/// A service and its consumers.
+/// An exported service, with the peers and partitions that it is exported to.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Export {
     /// The service's partition and namespace.
     pub tenancy: Tenancy,
     /// Service name.
     pub service: ServiceName,
-    /// Peers, sorted, whether or not the peerings exist.
+    /// The peers that the service is exported to, sorted, including those without a peering.
     pub peers: Vec<Str>,
-    /// Other partitions, sorted.
+    /// The other partitions that the service is exported to, sorted.
     pub partitions: Vec<Str>,
-    /// Whether the mesh can reach it: it has a sidecar, is native, or has a router, splitter, resolver or terminating gateway.
+    /// Whether the service is in the mesh: it is native, or has a sidecar, router, splitter, resolver or terminating gateway.
     pub in_mesh: bool,
 }
 
@@ -366,7 +366,7 @@ pub enum PeeringOp {
     Streams,
     /// `ExchangeSecret`, forwarded by a follower; `partition` is ignored. Returns `Token` with the stream secret.
     Exchange {
-        /// ID of the acceptor's record.
+        /// The peering's ID in the accepting cluster.
         id: Str,
         /// The establishment secret.
         secret: SecretToken,
@@ -380,9 +380,9 @@ pub struct StreamStatus {
     pub id: Str,
     /// The state to report: the stored one, `Active` or `Failing`.
     pub state: PeeringState,
-    /// Names that the peer exports, sorted; `namespace/name` outside the default namespace.
+    /// The services that the peer exports, sorted. Outside the default namespace, each is written `namespace/name`.
     pub imported: Vec<Str>,
-    /// Names exported to the peer, in the same form.
+    /// The services exported to the peer, in the same form as `imported`.
     pub exported: Vec<Str>,
     /// Last heartbeat received.
     pub last_heartbeat_ms: Option<u64>,
@@ -412,6 +412,6 @@ pub enum PeeringAnswer {
     Done,
     /// A peering token or a stream secret.
     Token(SecretToken),
-    /// The streams of a partition.
+    /// The stream status of each peering in a partition.
     Streams(Vec<StreamStatus>),
 }

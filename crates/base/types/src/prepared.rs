@@ -11,7 +11,7 @@ use std::{net::IpAddr, sync::Arc};
 
 /// The only type of template.
 pub const NAME_PREFIX_MATCH: &str = "name_prefix_match";
-/// Longest name, bytes.
+/// Maximum length of a prepared query's name, in bytes.
 pub const NAME_MAX: usize = 1024;
 /// Maximum total size of a query's strings, which every server stores and every execution processes.
 pub const TEXTS_MAX: usize = 64 << 10;
@@ -48,9 +48,9 @@ extensible! {
     /// Settings for rendering a query from the requested name.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct QueryTemplate {
-        /// [`NAME_PREFIX_MATCH`], or `""` for no template.
+        /// The template type: [`NAME_PREFIX_MATCH`], or empty if the query is not a template.
         pub kind: Str,
-        /// Regular expression over the whole name, for `match(N)`.
+        /// A regular expression applied to the whole query name. Its groups are available as `${match(N)}`.
         pub regexp: Str,
         /// Drop tags that render to an empty string.
         pub remove_empty_tags: bool,
@@ -71,7 +71,7 @@ extensible! {
         pub only_passing: bool,
         /// Checks to ignore when filtering by health.
         pub ignore_check_ids: Option<Vec<Str>>,
-        /// Sort by distance from this node, `_agent` or `_ip`.
+        /// The node by whose network distance results are sorted: a node name, `_agent` or `_ip`.
         pub near: Str,
         /// Required tags. A tag prefixed with `!` must be absent.
         pub tags: Option<Vec<Str>>,
@@ -81,7 +81,7 @@ extensible! {
         pub service_meta: Option<Map>,
         /// Return the service's mesh-capable instances, such as its sidecars.
         pub connect: bool,
-        /// Peer of the instances.
+        /// The cluster peer whose imported instances are queried.
         pub peer: Str,
     }
     added {
@@ -100,7 +100,7 @@ pub struct Location {
     pub partition: Str,
     /// The namespace.
     pub namespace: Str,
-    /// The peer. It is never inherited.
+    /// The cluster peer. Unlike the partition and namespace, it is never inherited when empty.
     pub peer: Str,
 }
 
@@ -171,7 +171,7 @@ extensible! {
     /// A failover target.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct FailoverTarget {
-        /// Peer of the instances.
+        /// The cluster peer whose imported instances are queried.
         pub peer: Str,
         /// Datacenter; `""` means the local one.
         pub datacenter: Str,
@@ -314,9 +314,9 @@ pub struct Execute {
     pub connect: bool,
     /// Sort by distance from this node, `_agent` or `_ip`, overriding the query's setting.
     pub near: Str,
-    /// Node that `_agent` means.
+    /// The node name that `near=_agent` resolves to.
     pub agent: Str,
-    /// Address that `_ip` means.
+    /// The client address that `near=_ip` resolves to.
     pub source: Option<IpAddr>,
     /// Seed for shuffling instances of unknown distance; 0 disables shuffling.
     pub seed: u64,
@@ -358,7 +358,7 @@ pub struct Executed {
 }
 
 impl Executed {
-    /// Whether a failover could help.
+    /// Whether to fail over: the query ran without error, found no instances and has a failover policy.
     pub fn wants_failover(&self) -> bool {
         self.error.is_empty()
             && self.nodes.is_empty()

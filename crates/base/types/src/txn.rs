@@ -98,7 +98,7 @@ impl RowVerb {
 pub enum TxnOp {
     /// An operation on a key or prefix.
     Kv {
-        /// Owner of the key.
+        /// The key's partition and namespace.
         tenancy: Tenancy,
         /// The verb.
         verb: KvVerb,
@@ -117,7 +117,7 @@ pub enum TxnOp {
     Node {
         /// The verb.
         verb: RowVerb,
-        /// The row.
+        /// The node that the operation applies to.
         node: Box<Node>,
     },
     /// A service instance operation.
@@ -126,14 +126,14 @@ pub enum TxnOp {
         verb: RowVerb,
         /// The instance's node.
         node: NodeName,
-        /// The row.
+        /// The service instance that the operation applies to.
         service: Box<NodeService>,
     },
     /// A check operation.
     Check {
         /// The verb.
         verb: RowVerb,
-        /// The row.
+        /// The health check that the operation applies to.
         check: Box<HealthCheck>,
     },
 }
@@ -178,7 +178,7 @@ pub enum TxnResult {
 pub struct TxnAnswer {
     /// Results in operation order. Some operations yield none, and `get-tree` yields one per entry.
     pub results: Vec<TxnResult>,
-    /// Position of an operation and why it failed.
+    /// The failed operations, each as its position in the transaction and an error message.
     pub errors: Vec<(u32, Str)>,
 }
 

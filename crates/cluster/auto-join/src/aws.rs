@@ -1,4 +1,4 @@
-//! EC2 instances and ECS tasks.
+//! The AWS auto-join provider, which discovers EC2 instances and ECS tasks.
 
 use crate::{
     Host,

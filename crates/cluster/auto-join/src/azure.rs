@@ -1,4 +1,4 @@
-//! Azure network interfaces, by tag or scale set.
+//! The Azure auto-join provider, which discovers network interfaces by tag or scale set.
 
 mod token;
 
@@ -92,7 +92,7 @@ fn first_page(host: &Host, query: &Azure) -> Result<Url, String> {
     Ok(url)
 }
 
-/// Azure ignores the letter case of tag names, but not of values.
+/// Whether the query selects `interface`. As in Azure, tag names are case-insensitive and tag values are not.
 fn is_selected(interface: &Interface, by: &AzureInterfaces) -> bool {
     match by {
         AzureInterfaces::Tag(name, value) => {

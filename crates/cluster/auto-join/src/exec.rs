@@ -9,10 +9,10 @@ use std::{
 };
 use tokio::io::AsyncReadExt as _;
 
-/// Most bytes that a command may print.
+/// Maximum output of an auto-join command, in bytes.
 const OUTPUT_MAX: usize = 1 << 20;
 
-/// Dropping the future kills the command and its children.
+/// Runs the command and collects the addresses that it prints. Dropping the future kills the command and its children.
 pub(crate) async fn lookup(query: &Exec, found: &mut Found) -> Result<(), String> {
     let mut command = process::command(&query.program);
     command
@@ -34,7 +34,7 @@ pub(crate) async fn lookup(query: &Exec, found: &mut Found) -> Result<(), String
 
 fn parse(output: &str, found: &mut Found) -> Result<(), String> {
     for (word, number) in output.trim_start_matches('\u{feff}').split_whitespace().zip(1u32..) {
-        // `jq` quotes strings by default.
+        // Strip quotes, because a command that ends in `jq` prints quoted strings by default.
         let word = word.trim_matches('"');
         match (word.parse::<IpAddr>(), word.parse::<SocketAddr>()) {
             (Ok(_), _) => found.add(word, None),

@@ -1,4 +1,4 @@
-//! The addresses that one lookup collects, and its bounds.
+//! Collects the addresses that an auto-join lookup discovers, and defines the limits of a lookup.
 
 use std::{
     collections::BTreeSet,
@@ -8,7 +8,7 @@ use std::{
 
 /// A lookup stops after this many addresses, because a few are enough to join.
 pub(crate) const ADDRESSES_MAX: usize = 256;
-/// Most pages that one lookup reads.
+/// Maximum number of result pages that one lookup reads from a provider's API.
 pub(crate) const PAGES_MAX: usize = 500;
 
 /// A discovered address.

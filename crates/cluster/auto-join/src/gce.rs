@@ -1,4 +1,4 @@
-//! Compute Engine instances.
+//! The Google Cloud auto-join provider, which discovers Compute Engine instances.
 
 use crate::{Host, found::Found, host::refused};
 use cloud_credentials::Request;

@@ -14,13 +14,13 @@ pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Variables = dyn Fn(&str) -> Option<String> + Send + Sync;
 
-/// The environment, HTTP clients, clock and counters of lookups.
+/// The dependencies of auto-join lookups: environment variables, HTTP clients, a clock and metrics.
 #[derive(Clone)]
 pub struct Host {
     pub(crate) variables: Arc<Variables>,
-    /// Uses the proxies of the environment.
+    /// The HTTP client for cloud APIs, which honours the proxy environment variables.
     pub(crate) web: Arc<dyn Fetch>,
-    /// Uses no proxy.
+    /// The HTTP client for instance metadata services, which bypasses any proxy.
     pub(crate) metadata: Arc<dyn Fetch>,
     pub(crate) clock: Arc<dyn WallClock>,
     pub(crate) lookups: Counter,

@@ -1,4 +1,4 @@
-//! Kubernetes pods.
+//! The Kubernetes auto-join provider, which discovers pods.
 
 mod client;
 
@@ -14,10 +14,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Semaphore;
 use url::form_urlencoded::Serializer;
 
-/// A port number, or the name of a container port.
+/// The pod annotation that gives the port to join, as a number or as the name of a container port.
 const PORT_ANNOTATION: &str = "consul.hashicorp.com/auto-join-port";
 
-// Only the fields that are read: the types of `k8s-openapi` would add the whole pod schema to the agent.
+// A pod list with only the fields that auto-join reads. The `k8s-openapi` types would link the whole pod schema into the agent.
 #[derive(Deserialize)]
 struct PodList {
     #[serde(default)]

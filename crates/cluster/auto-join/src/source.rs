@@ -1,4 +1,4 @@
-//! The entries of a join list.
+//! Resolves the entries of a join list such as `retry_join` to addresses.
 
 use crate::{
     Address, Host, aws, azure, exec,
@@ -17,7 +17,7 @@ use types::Str;
 /// Longest error message that is logged, in characters.
 const MESSAGE_MAX: usize = 600;
 
-/// A join list.
+/// A join list such as `retry_join`, split into fixed addresses and auto-join queries.
 pub struct Targets {
     /// The entries that are addresses or host names.
     pub fixed: Vec<String>,
@@ -41,7 +41,7 @@ impl Targets {
     }
 }
 
-/// A query and its latest result.
+/// An auto-join query and the addresses that it last returned.
 pub struct Source {
     redacted: String,
     query: Result<Query, InvalidQuery>,

@@ -272,7 +272,7 @@ async fn an_azure_managed_identity_lists_a_scale_set() {
     ));
 }
 
-/// Consul 1.21.4 finds the same addresses.
+/// The expected addresses match what Consul 1.21.4 discovers for these pods.
 #[test]
 fn pods_are_joined_at_their_annotated_port() {
     let address = |annotation: &str, phase: &str, ready: &str, host_network| {

@@ -32,10 +32,10 @@ pub(crate) struct AclReplicator<'a> {
 /// The result of comparing digests.
 #[derive(Default)]
 struct Differences {
-    /// Rows to fetch, sorted.
+    /// The sorted keys of the ACL objects to fetch from the primary datacenter.
     changed: Vec<ReplicaKey>,
     removed: Vec<ReplicaKey>,
-    /// Index of the primary.
+    /// The primary datacenter's Raft index at the time of the comparison.
     index: u64,
 }
 
@@ -44,7 +44,7 @@ fn unexpected() -> RequestError {
 }
 
 impl AclReplicator<'_> {
-    /// Brings this datacenter up to date, given the primary's answer to the watched query.
+    /// Replicates ACLs into this datacenter, given the primary's response to the blocking replication query.
     pub async fn sync(&self, remote: &AclAnswer) -> Result<(), RequestError> {
         match remote {
             AclAnswer::ReplicaSummary(remote) => self.sync_changes(remote).await,
@@ -109,7 +109,7 @@ impl AclReplicator<'_> {
         Ok(found)
     }
 
-    /// Digests of this datacenter's rows in these buckets.
+    /// Returns the digest of each local ACL object in the given hash buckets.
     async fn local_rows(
         &self,
         buckets: impl Iterator<Item = u8>,

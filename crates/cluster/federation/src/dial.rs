@@ -67,7 +67,7 @@ pub struct DialerConfig {
     pub source: Option<IpAddr>,
 }
 
-/// Opens tunnels; shared by requests and gossip.
+/// Opens tunnels through mesh gateways to the servers of other datacenters, for both RPC and WAN gossip.
 pub struct Dialer {
     config: DialerConfig,
     net: Arc<dyn Net>,

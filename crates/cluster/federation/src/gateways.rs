@@ -70,11 +70,11 @@ impl Endpoint {
 /// The location of a gateway, in order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Tier {
-    /// In our own datacenter.
+    /// A mesh gateway in the local datacenter.
     Local,
     /// In the target datacenter.
     Remote,
-    /// Configured as `primary_gateways`.
+    /// A mesh gateway from the `primary_gateways` setting.
     Configured,
     /// In the primary datacenter, which forwards to the target.
     Primary,
@@ -106,7 +106,7 @@ pub struct Candidate {
 pub struct Gateways {
     own: Str,
     primary: Str,
-    /// `primary_gateways`
+    /// The primary datacenter's gateways according to the `primary_gateways` setting.
     configured: Vec<Endpoint>,
     local: Vec<Endpoint>,
     remote: BTreeMap<Str, Vec<Endpoint>>,

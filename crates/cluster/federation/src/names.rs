@@ -13,7 +13,7 @@ use std::{
 };
 use types::{Str, member::Member, names::fold};
 
-/// `fd70:7261:6574::/48`; the rest is a hash of the name.
+/// The prefix `fd70:7261:6574::/48` of a server's synthetic IPv6 address. The remaining bits are a hash of its name.
 const PREFIX: [u8; 6] = [0xfd, 0x70, 0x72, 0x61, 0x65, 0x74];
 /// WAN gossip tag with a server's real address.
 pub const ADDRESS_TAG: &str = "wan_addr";

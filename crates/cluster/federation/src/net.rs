@@ -16,7 +16,7 @@ use std::{
 use tls::Lane;
 use tokio::time::timeout;
 
-/// Sockets of the WAN pool.
+/// The network transport of the WAN gossip pool when datacenters federate through mesh gateways.
 pub struct WanNet {
     inner: Arc<dyn Net>,
     dialer: Arc<Dialer>,

@@ -13,7 +13,7 @@ pub const PING: [u8; 4] = [0; 4];
 #[error("a gossip packet of {0} bytes, more than {PACKET_BYTES_MAX}")]
 pub struct FrameError(pub usize);
 
-/// One frame.
+/// A length-prefixed frame on a stream that tunnels gossip packets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Frame {
     /// A packet.

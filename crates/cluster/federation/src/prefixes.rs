@@ -155,7 +155,7 @@ impl Replicator {
         QueryOptions { token: self.settings.token.clone(), ..QueryOptions::default() }
     }
 
-    /// Waits for changes and stores them. Returns the primary's index.
+    /// Waits for changes to the KV prefix in the primary datacenter and applies them locally. Returns the primary's index.
     async fn sync(&mut self) -> Result<u64, RequestError> {
         if self.query.since == 0 {
             // Read the revision before querying the primary, so that an older listing cannot replace a newer one.

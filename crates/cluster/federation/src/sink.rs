@@ -42,16 +42,16 @@ impl Inbound {
         })
     }
 
-    /// The next stream. Cancel safe.
+    /// Waits for the next gossip stream that arrives through a mesh gateway. Cancel safe.
     pub(crate) async fn stream(&self) -> (Box<dyn Stream>, SocketAddr) {
         match self.streams.1.lock().await.recv().await {
             Some(next) => next,
-            // The sender lives as long as the receiver.
+            // The channel never closes, because `self` holds its sender too.
             None => pending().await,
         }
     }
 
-    /// The next packet. Cancel safe.
+    /// Waits for the next gossip packet that arrives through a mesh gateway. Cancel safe.
     pub(crate) async fn packet(&self) -> (Bytes, SocketAddr) {
         match self.packets.1.lock().await.recv().await {
             Some(next) => next,

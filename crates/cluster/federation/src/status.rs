@@ -22,7 +22,7 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Whether the last attempt worked.
+    /// Whether the most recent replication attempt succeeded.
     pub fn is_healthy(&self) -> bool {
         self.succeeded.is_some() && self.failures == 0
     }

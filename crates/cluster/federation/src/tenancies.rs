@@ -20,10 +20,10 @@ use types::{
     record::{Namespace, Partition, RaftIndex},
 };
 
-/// Partition and namespace; `""` for the partition itself, which therefore sorts before its namespaces.
+/// A (partition, namespace) pair. A partition's own key has an empty namespace, so it sorts before its namespaces.
 type Key = (Str, Str);
 
-/// A row without its indexes.
+/// A partition or namespace without its Raft indexes, which differ between datacenters.
 #[derive(Clone, PartialEq, Serialize)]
 enum Row {
     Partition(PartitionDetails),
@@ -108,7 +108,7 @@ impl TenancyReplicator {
         Self { query, submit, primary, token, removing: Mutex::new(false) }
     }
 
-    /// Brings this datacenter up to date.
+    /// Reconciles this datacenter's partitions and namespaces with the primary's.
     pub async fn sync(&self) -> Result<(), RequestError> {
         let mut removing = self.removing.lock().await;
         let (remote, local) = (self.read(Some(&self.primary)).await?, self.read(None).await?);

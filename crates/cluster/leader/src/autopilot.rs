@@ -22,7 +22,7 @@ use types::{
 /// Time after which a failed server counts as dead. This allows for a restart, since a removed server must wait out the stabilization time
 /// before it votes again.
 const FAILED_GRACE: Duration = Duration::from_secs(20);
-/// A server that gossip does not list at all counts as dead after this long; right after a restart the list is incomplete.
+/// How long a server may be absent from gossip before it counts as dead. The member list is incomplete after a restart.
 const ABSENT_GRACE: Duration = Duration::from_secs(60);
 /// Time for the servers of a new cluster to sync their node metadata.
 const METADATA_GRACE: Duration = Duration::from_secs(30);
@@ -84,7 +84,7 @@ impl Action {
 /// The inputs of an autopilot decision.
 #[derive(Debug)]
 pub struct MembershipView<'a> {
-    /// The LAN pool.
+    /// The members of the LAN gossip pool.
     pub members: &'a [Member],
     /// The Raft configuration.
     pub servers: &'a [RaftServer],
@@ -94,7 +94,7 @@ pub struct MembershipView<'a> {
     pub own_id: ServerId,
     /// This datacenter.
     pub datacenter: &'a DatacenterName,
-    /// Settings.
+    /// The autopilot configuration.
     pub config: &'a AutopilotConfig,
     /// Below this number of voters, a healthy server is promoted without the stabilization time.
     pub bootstrap_expect: u32,

@@ -25,7 +25,7 @@ pub struct LeaderConfig {
     pub autopilot: AutopilotConfig,
     /// Whether this datacenter creates the root CA: it is the primary and `connect.enabled` is set.
     pub makes_root: bool,
-    /// `connect.ca_provider`
+    /// The name of the CA provider (`connect.ca_provider`).
     pub ca_provider: Str,
     /// `connect.ca_config.cluster_id`, the UUID of the trust domain. Generated if `None`.
     pub ca_cluster_id: Option<Str>,

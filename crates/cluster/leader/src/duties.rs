@@ -30,7 +30,7 @@ use types::{
 /// Maximum number of writes in one log entry.
 pub(crate) const BATCH_MAX: usize = 64;
 
-/// Why a duty stopped early.
+/// Why one of the leader's background tasks stopped early.
 pub(crate) enum Halt {
     /// Leadership was lost: wait for the next term.
     Lost,
@@ -47,7 +47,7 @@ impl From<RequestError> for Halt {
     }
 }
 
-/// Dependencies and state of the duties during one term.
+/// The dependencies and state that the leader's background tasks share during one Raft term.
 pub(crate) struct Duties<'a, R> {
     pub config: &'a LeaderConfig,
     pub submit: &'a dyn Writer,

@@ -1,4 +1,4 @@
-//! Decides when to deregister a node that has a gossip check but no member, such as one from a restored snapshot.
+//! Decides when to deregister a node that has a `serfHealth` check but is not a gossip member, e.g. after a snapshot restore.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn without_a_grace_period_a_node_stays_until_the_member_list_is_complete() {
         let orphans = &mut Orphans::default();
-        // A failed request or an overflow of member events repeats the pass at once.
+        // Passes that repeat immediately, as after a failed request or lost member events, must not deregister the node early.
         assert!(pass(orphans, &["a"], 0, 0).is_empty());
         assert!(pass(orphans, &["a"], 0, 0).is_empty());
         assert_eq!(pass(orphans, &["a", "b"], 1, 0), ["a", "b"]);

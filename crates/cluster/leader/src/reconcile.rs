@@ -56,7 +56,7 @@ pub(crate) fn change(write: &Command) -> Option<&'static str> {
     })
 }
 
-/// Removal of a node whose member left or was reaped.
+/// Builds the command that deregisters a node whose gossip member left or was reaped. Never removes `own_node`.
 pub(crate) fn deregister(rows: &NodeState, own_node: &str) -> Option<Command> {
     let node = rows.node.as_ref().filter(|n| !n.name.eq_ignore_ascii_case(own_node))?;
     let remove = TxnOp::Node { verb: RowVerb::DeleteCas, node: Box::new(Node::clone(node)) };
@@ -193,7 +193,7 @@ fn at_address(node: &Node, ip: IpAddr) -> Node {
     Node { address: Str::from(ip.to_string()), tagged_addresses: Some(tagged), ..node.clone() }
 }
 
-/// The build tag without the revision after the colon.
+/// Extracts the version from a member's `build` tag, which has the form `version:revision`.
 fn version(build: &str) -> Str {
     Str::new(build.split(':').next().unwrap_or_default())
 }

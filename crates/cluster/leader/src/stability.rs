@@ -29,7 +29,7 @@ pub struct Stability {
     failed_since: BTreeMap<ServerId, u64>,
     absent_since: BTreeMap<ServerId, u64>,
     removed_at: BTreeMap<ServerId, u64>,
-    /// The version of each server when it was last seen without a vote.
+    /// The version that each server had when it was last seen as a non-voter.
     nonvoter_versions: BTreeMap<ServerId, Version>,
     /// For each non-voter, whether it fills a vacant voter slot (usually its own) rather than replacing a voter.
     fills_vacancy: BTreeMap<ServerId, bool>,

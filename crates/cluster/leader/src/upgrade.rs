@@ -10,12 +10,12 @@ use rpc::report::UpgradeStatus;
 use std::{cmp::Reverse, collections::BTreeSet, fmt};
 use types::member::Member;
 
-/// The gossip tag with a server's own version.
+/// The gossip tag that holds a server's Praetor release version.
 pub const RELEASE_TAG: &str = "release";
-/// The fewest voters that tolerate a failure.
+/// The minimum number of voters with which a cluster survives the loss of one.
 pub(crate) const TOLERANT: usize = 3;
 
-/// Major, minor and patch. An unknown version is the lowest.
+/// A server version as major, minor and patch numbers. An unknown version sorts lowest.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Version([u64; 3]);
 
@@ -108,7 +108,7 @@ pub(crate) fn plan(
 /// restart from shrinking the quorum.
 fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize) -> Plan {
     let mut plan = zones::plan(candidates, leader);
-    // A zone gets a voter only if it lacks one.
+    // With redundancy zones, no promotion needs to be held back: a server is promoted only if its zone has no voter.
     if candidates.iter().any(|c| c.zone.is_some()) {
         return plan;
     }

@@ -6,7 +6,7 @@ use crate::{membership::ServerId, upgrade::Version};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
-/// A server that may vote.
+/// A server that is eligible to be a Raft voter.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     pub id: ServerId,

@@ -41,17 +41,17 @@ pub struct Deps {
     pub seed: RngSeed,
     /// The owner of the pools' tasks.
     pub tasks: Tasks,
-    /// `None` on a client agent.
+    /// The server's Raft handle; `None` on a client agent.
     pub raft: Option<RaftHandle>,
-    /// Reads the partitions and probes other datacenters.
+    /// The RPC service, used to read the list of partitions and to probe other datacenters.
     pub service: Arc<Service>,
-    /// Kept up to date from the WAN pool.
+    /// The registry of known datacenters, which is updated from WAN gossip.
     pub datacenters: Arc<Datacenters>,
-    /// Carries WAN gossip if datacenters federate through mesh gateways.
+    /// The outbound and inbound tunnels for WAN gossip, if datacenters federate through mesh gateways.
     pub tunnels: Option<(Arc<Dialer>, Arc<Inbound>)>,
 }
 
-/// A pool did not start.
+/// The error for a gossip pool that failed to start.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to start the {pool} pool: {source}")]
 pub struct StartError {
@@ -61,7 +61,7 @@ pub struct StartError {
     pub source: gossip_driver::StartError,
 }
 
-/// Several partitions have a node of this name, and the caller named no partition.
+/// The error for a node name that exists in several partitions when the caller gave no partition.
 #[derive(Debug, thiserror::Error)]
 #[error("agent: Several partitions have a node with name '{0}': specify the partition")]
 pub struct AmbiguousNode(String);

@@ -18,7 +18,7 @@ pub struct Settings {
     pub tenancy: Tenancy,
     /// Whether ACLs are enabled.
     pub acls_enabled: bool,
-    /// `None` on a client agent.
+    /// The server-only settings; `None` on a client agent.
     pub server: Option<ServerSettings>,
 }
 

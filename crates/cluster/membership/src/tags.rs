@@ -4,7 +4,7 @@ use crate::{Settings, formats, members::partitions::POOLS_TAG};
 use std::collections::BTreeMap;
 use types::{API_LEVEL, Str, format, member::PARTITION_TAG};
 
-/// Tags of the LAN pool.
+/// Returns the tags that this agent advertises in the LAN gossip pool.
 pub fn lan(settings: &Settings) -> BTreeMap<Str, Str> {
     let mut tags = BTreeMap::new();
     let mut put = |key: &str, value: String| {
@@ -59,7 +59,7 @@ pub fn lan(settings: &Settings) -> BTreeMap<Str, Str> {
     tags
 }
 
-/// Tags of the WAN pool.
+/// Returns the tags that this server advertises in the WAN gossip pool.
 pub fn wan(settings: &Settings) -> BTreeMap<Str, Str> {
     let mut tags = lan(settings);
     tags.remove("wan_join_port");

@@ -31,9 +31,9 @@ pub struct Config {
     pub datacenter: Str,
     /// The server's region and zone.
     pub locality: Option<Locality>,
-    /// `peering.enabled`.
+    /// Whether cluster peering is enabled (`peering.enabled`).
     pub enabled: bool,
-    /// `connect.enabled`.
+    /// Whether the service mesh is enabled (`connect.enabled`).
     pub connect_enabled: bool,
 }
 
@@ -43,9 +43,9 @@ pub type Forward =
 
 /// The driver's dependencies.
 pub struct Deps {
-    /// Writes with the server's own permissions.
+    /// Submits Raft writes with the server's own permissions.
     pub writer: Arc<dyn Writer>,
-    /// The local state.
+    /// Provides this server's state store and notifications of its changes.
     pub hub: Arc<ViewHub>,
     /// `Some(term)` while this server leads.
     pub leadership: watch::Receiver<Option<u64>>,
@@ -122,7 +122,7 @@ impl Context {
     }
 }
 
-/// Notifications of changes to some topics.
+/// A subscription to changes in the state store. If it holds `None`, it falls back to polling.
 pub(crate) struct Changes(Option<Subscription>);
 
 impl Changes {
@@ -135,7 +135,6 @@ impl Changes {
     }
 }
 
-/// A random UUID.
 pub(crate) fn new_id() -> Str {
     Str::from(uuid::Uuid::new_v4().to_string())
 }

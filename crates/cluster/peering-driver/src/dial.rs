@@ -20,7 +20,7 @@ use types::{SecretToken, Str, peering::Peering};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout per address, from the DNS lookup to the first response.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Consul's listener drops a client that pings more often than every 15 s.
+/// The dialer's HTTP/2 keepalive. Consul's servers drop a client that pings more often than every 15 s.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(10) };
 /// Retry window of a secret exchange. One window is spent on the local gateways, then a second window on all addresses.
@@ -109,7 +109,7 @@ pub(crate) async fn open_stream(
             stream_secret: secret.expose().into(),
             remote: Some((&context.remote(&peering.partition)).into()),
         };
-        // The acceptor sends no headers before it has read `Open`.
+        // Queue `Open` before starting the call, because the acceptor sends no response headers until it has read that message.
         let (sender, body) = grpc::channel();
         sender.send(Payload::Open(open).into()).await.map_err(|_closed| Failure::Closed)?;
         let mut receiver =

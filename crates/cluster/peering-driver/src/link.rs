@@ -28,7 +28,7 @@ pub(crate) struct Stream {
     pub message_bytes_max: usize,
 }
 
-/// An authenticated stream on its way to the worker.
+/// An authenticated incoming stream, which the gRPC service hands to the peering's worker task.
 pub(crate) struct Accepted {
     pub stream: Stream,
     /// Receives the final status of the gRPC call.
@@ -101,7 +101,7 @@ impl Link {
         }
     }
 
-    /// Updates the gauges.
+    /// Updates the peering's metric gauges from its current status.
     pub fn report(&self, store: &Store, now_ms: u64) {
         let Some(peering) = store.peering(&self.id) else { return };
         let status = self.health.lock().status(store, peering);
@@ -119,7 +119,7 @@ impl Link {
         self.gauges.iter().zip(values).for_each(|(gauge, value)| gauge.set(value));
     }
 
-    /// Withdraws the gauges, once the peering is gone or another server leads.
+    /// Sets the peering's gauges to NaN, after the peering is deleted or this server loses leadership.
     pub fn retire(&self) {
         self.gauges.iter().for_each(|gauge| gauge.set(f64::NAN));
     }

@@ -8,10 +8,10 @@ use tokio::{
 };
 use types::Str;
 
-/// Time between updates of the gauges.
+/// Interval between updates of the peering metrics.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs until shutdown.
+/// Runs one worker per peering whenever this server is the leader, until shutdown.
 pub(crate) async fn run(context: Arc<Context>) {
     let shutdown = context.deps.tasks.shutdown().clone();
     let mut leadership = context.deps.leadership.clone();

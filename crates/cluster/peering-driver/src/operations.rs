@@ -1,4 +1,4 @@
-//! The requests that the leader serves.
+//! Handles peering API requests on the leader.
 
 use crate::{
     context::{Context, new_id},
@@ -73,7 +73,7 @@ fn local_part(context: &Context, partition: Str, name: Str, meta: Map) -> Result
     Ok(Peering { id: new_id(), name, partition, meta, ..Peering::default() })
 }
 
-/// The ID under which a record that was just written is stored.
+/// Looks up the ID of a peering that was just written. If the name already existed, the peering has kept its old ID.
 fn stored_id(context: &Context, peering: &Peering) -> Result<Str, RequestError> {
     let id = context.store().peering_named(&peering.partition, &peering.name).map(|stored| stored.id.clone());
     id.ok_or_else(|| refused("the peering was deleted meanwhile"))
@@ -157,7 +157,7 @@ async fn establish(context: &Context, local: Peering, token: &SecretToken) -> Re
             context.submit(dial(&peering)).await?;
             exchange().await
         }
-        // A working peering is changed only once the new token is known to be good, unless the gateways need a new route.
+        // Verify the new token before overwriting a working peering, unless the gateways need the new record to reach the peer.
         Some(working) => match exchange().await {
             Err(Failure::Network(_) | Failure::Tls(_)) if needs_route(context, working, &peering) => {
                 context.submit(dial(&peering)).await?;
@@ -193,7 +193,7 @@ async fn establish(context: &Context, local: Peering, token: &SecretToken) -> Re
     })
 }
 
-/// Whether local gateways would have to route differently for the new record.
+/// Whether replacing the peering `old` with `new` would change how the local mesh gateways route to the peer.
 fn needs_route(context: &Context, old: &Peering, new: &Peering) -> bool {
     addresses::through_gateways(&context.store())
         && (&old.peer_server_name, old.dial_addresses()) != (&new.peer_server_name, new.dial_addresses())

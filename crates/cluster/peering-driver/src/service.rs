@@ -89,7 +89,7 @@ impl PeerStream {
         Self { context, waiting: Arc::default(), refused }
     }
 
-    /// Runs the unauthenticated part of a call, unless newer calls displace it.
+    /// Runs the unauthenticated part of a gRPC call. If too many calls await authentication, newer ones evict it.
     pub async fn admit<T>(&self, call: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         if !self.context.config.enabled {
             return Err(Failure::Disabled);
@@ -143,7 +143,7 @@ impl PeerStream {
         };
         let secret = SecretToken::new(&open.stream_secret);
         let credential = authenticate(&context.store(), &open.peer_id, &secret)?;
-        // A new leader has no workers yet.
+        // The link is missing if this server has just become leader and has not started the peering's worker yet.
         let link = context.link(&open.peer_id).ok_or(Failure::NotLeader)?;
         if credential == Credential::Pending {
             let remote = open.remote.unwrap_or_default().into();
@@ -165,7 +165,7 @@ impl PeerStream {
                 .accepted
                 .try_send(Accepted { stream: Stream { sender, receiver, secret, message_bytes_max }, done })
             {
-                // The worker is dropped when leadership is lost.
+                // A closed channel means that the peering's worker was dropped, which happens when leadership is lost.
                 Ok(()) => result.await.unwrap_or(Err(Failure::NotLeader)),
                 Err(_) if link.accepted.is_closed() => Err(Failure::NotLeader),
                 Err(_) => Err(Failure::Duplicate),

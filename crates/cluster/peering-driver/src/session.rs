@@ -32,7 +32,7 @@ const QUEUE_BYTES: usize = 8 << 20;
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for the peer to read `Terminated`, or to deliver the status of a call that it has ended.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Shorter pauses between exports are skipped.
+/// The shortest pause between exports that is worth sleeping for; shorter ones are skipped.
 const EXPORT_PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// Which side deleted the peering.
@@ -49,7 +49,7 @@ struct Session<'a> {
     protocol: Mutex<Protocol>,
     opened: Instant,
     subscribed: Notify,
-    /// Room in the queue of received resources, in bytes.
+    /// Bounds the queue of received resources, with one permit per free byte.
     room: Semaphore,
     answers: mpsc::Sender<Message>,
 }
@@ -207,7 +207,7 @@ impl Session<'_> {
         }
     }
 
-    /// Imports whatever has arrived, so that batches grow with the load.
+    /// Imports received resources. Each step takes all that have arrived, so batches grow with the load.
     async fn import(&self, mut updates: mpsc::Receiver<(Update, usize)>) -> Result<Infallible, Failure> {
         let (store, peering) = (self.context.store(), self.peering.clone());
         let mut importer = beside(true, move || Importer::new(&store, peering)).await;

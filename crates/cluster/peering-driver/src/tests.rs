@@ -1,4 +1,4 @@
-//! An acceptor's leader and scripted dialers, on a paused clock.
+//! Tests an accepting cluster's leader against scripted dialers, with tokio's clock paused.
 
 use crate::{
     Config, Deps, Peerings,
@@ -118,7 +118,7 @@ impl Leader {
     }
 }
 
-/// The paused clock advances only once every task is idle.
+/// Waits until all tasks are idle: only then does the paused clock advance and end the sleep.
 async fn settle() {
     sleep(Duration::from_millis(1)).await;
 }

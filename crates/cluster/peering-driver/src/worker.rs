@@ -25,13 +25,13 @@ use types::{
     peering::{Peering, PeeringCommand, PeeringState},
 };
 
-/// Instances removed by one write.
+/// Maximum number of imported instances that one Raft write removes after a peering has ended.
 const PURGE_BATCH: u32 = 1000;
 /// Pause after a failed purge.
 const PURGE_RETRY: Duration = Duration::from_secs(1);
 /// A new stream may replace the current stream once that has had no heartbeat for this long.
 const TAKEOVER_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_secs(5));
-/// A stream that lasted this long resets the backoff.
+/// How long a stream must stay open for the reconnect backoff to be reset.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// Delay before redialing, so that the acceptor can notice that the previous stream is closed.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
@@ -93,7 +93,7 @@ async fn purge(context: &Context, peering: &Peering) {
 /// Tells dialers that the peering has ended.
 async fn reject_streams(accepted: &mut mpsc::Receiver<Accepted>) {
     while let Some(Accepted { stream, done }) = accepted.recv().await {
-        // The dialer may be gone already.
+        // Ignore send errors, because the dialer may have disconnected already.
         let _ = stream.sender.send(Payload::Terminated(()).into()).await;
         let _ = done.send(Err(Failure::Ended));
     }

@@ -63,7 +63,7 @@ pub enum Failure {
     /// The peering has a working stream already.
     #[error("there is an active stream for the given PeerID")]
     Duplicate,
-    /// A newer stream or secret took over.
+    /// The stream was superseded by a newer stream or a new secret.
     #[error("the stream was replaced")]
     Replaced,
     /// The peer has not dialed this leader.
@@ -159,7 +159,7 @@ impl Failure {
     }
 }
 
-/// Why a resource, or a part of it, was not transferred. The stream continues.
+/// Why a replicated resource, or part of one, was not transferred. Unlike a `Failure`, it does not end the stream.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     /// The resource is malformed or invalid.
@@ -184,7 +184,7 @@ impl Refusal {
         Self::Invalid(message.into())
     }
 
-    /// The gRPC code for the peer.
+    /// Returns the gRPC status code to report to the peer.
     pub fn code(&self) -> i32 {
         match self {
             Self::Invalid(_) => code::INVALID_ARGUMENT,

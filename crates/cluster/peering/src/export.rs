@@ -32,9 +32,9 @@ use types::{
     record::CheckServiceNode,
 };
 
-/// A batch ends once it has this many bytes.
+/// The size in bytes at which a batch of exported resources is closed.
 const BATCH_BYTES: usize = 1 << 20;
-/// Room for the envelope of a resource, in bytes.
+/// Bytes reserved in each message for the protobuf fields that wrap a resource.
 const ENVELOPE_BYTES: usize = 4096;
 
 /// A resource to send.
@@ -63,7 +63,7 @@ enum Job {
     Sidecar(Str),
 }
 
-/// The exports of one stream.
+/// Tracks what has been sent on one peering stream, and decides which resources to send next.
 pub struct Exporter {
     peering: Arc<Peering>,
     datacenter: Str,
@@ -76,7 +76,7 @@ pub struct Exporter {
     chains: Watch,
     gateways: Watch,
     gateway_rows: Vec<CheckServiceNode>,
-    /// Digests of the resources other than services.
+    /// The digest of the last resource sent for each kind other than services.
     sent: BTreeMap<Kind, u64>,
     jobs: VecDeque<Job>,
     subscriptions: Subscriptions,
@@ -107,7 +107,7 @@ impl Exporter {
         }
     }
 
-    /// The topics whose changes need a refresh.
+    /// Returns the state store topics to watch; a change to any of them requires a call to `refresh`.
     pub fn topics(&self) -> impl Iterator<Item = Topic> {
         self.shared_topics
             .iter()
@@ -115,14 +115,14 @@ impl Exporter {
             .cloned()
     }
 
-    /// The exported services as the stream's status shows them, sorted.
+    /// Returns the sorted names of the exported services, formatted for the peering's status.
     pub fn names(&self) -> Vec<Str> {
         let name =
             |Service { export, .. }: &Service| display_name(export.tenancy.namespace(), &export.service);
         self.services.values().map(name).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// The exported services as the peer sees them, sorted.
+    /// Returns the sorted names of the exported services, in the form sent to the peer.
     pub fn wire_names(&self) -> Vec<Str> {
         self.services.keys().cloned().collect()
     }
@@ -239,7 +239,7 @@ impl Exporter {
         visible(&previous) != visible(&self.gateway_rows)
     }
 
-    /// Whether everything that the last refresh queued has been returned.
+    /// Whether `next_batch` has returned every resource that the last `refresh` queued.
     pub fn is_done(&self) -> bool {
         self.jobs.is_empty()
     }

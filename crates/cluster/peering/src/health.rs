@@ -11,17 +11,17 @@ use types::{
     peering::{Peering, PeeringState, SIDECAR_SUFFIX, StreamError, StreamStatus},
 };
 
-/// Most refused resources that are remembered.
+/// Maximum number of rejected resources that are remembered for a peering's status.
 const REFUSALS_MAX: usize = 256;
 
 /// Which way a resource travels.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Direction {
-    /// From the peer.
+    /// The resource was received from the peer.
     Import,
     /// To the peer, which ACKs or NACKs it.
     Export,
-    /// To the peer, but it could not be encoded.
+    /// The resource was meant for the peer, but could not be encoded.
     Encode,
 }
 
@@ -29,12 +29,12 @@ pub enum Direction {
 #[derive(Default, Debug)]
 pub struct Health {
     connected: bool,
-    /// Why there is no stream.
+    /// The error that ended the last stream or prevents opening one.
     failure: Option<StreamError>,
     /// Whether `failure` puts the peering in the `Failing` state.
     failing: bool,
     refusals: BTreeMap<(Direction, Str), StreamError>,
-    /// Names exported to the peer.
+    /// The names of the services exported to the peer.
     pub exported: Vec<Str>,
     /// Last heartbeat received.
     pub last_heartbeat_ms: Option<u64>,
@@ -113,7 +113,7 @@ impl Health {
         });
     }
 
-    /// The status to report.
+    /// Builds the stream status that the API reports for `peering`.
     pub fn status(&self, store: &Store, peering: &Peering) -> StreamStatus {
         let (id, mut state) = (peering.id.clone(), peering.state);
         if !peering.is_live() {

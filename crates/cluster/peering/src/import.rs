@@ -76,12 +76,12 @@ struct Queued {
     key: Option<ServiceKey>,
 }
 
-/// The imports of one stream. It must be the only writer of the peer's rows.
+/// Turns the resources received on one stream into Raft writes. Nothing else may write the peer's imported rows.
 pub struct Importer {
     peering: Arc<Peering>,
     queue: VecDeque<Queued>,
     queued_bytes: usize,
-    /// How many versions of each service are queued, by folded key.
+    /// The number of queued updates for each service, by lower-cased service key.
     versions: HashMap<ServiceKey, usize>,
     /// Whether this stream has delivered a trust bundle.
     has_bundle: bool,
@@ -90,14 +90,14 @@ pub struct Importer {
     /// Quota usage of the stored imports, by namespace and case-folded service name.
     usage: BTreeMap<Str, BTreeMap<Str, Usage>>,
     total: Usage,
-    /// Bytes written since `usage` was counted.
+    /// Bytes written since `usage` was last recomputed.
     written: usize,
     /// Instance digests of large services, each with the Raft index of the matching stored rows (`None` until the write is visible).
     digests: HashMap<ServiceKey, (Digests, Option<u64>)>,
 }
 
 impl Importer {
-    /// An importer for the rows in `store`.
+    /// Creates an importer that starts from the peer's rows already in `store`.
     pub fn new(store: &Store, peering: Arc<Peering>) -> Self {
         let mut importer = Self {
             peering,
@@ -137,7 +137,7 @@ impl Importer {
         Ok(())
     }
 
-    /// Whether the next resource is a sidecar that needs the trust bundle.
+    /// Whether importing is blocked, because the next resource is a sidecar and the peer's trust bundle has not arrived.
     pub fn is_waiting(&self) -> bool {
         let is_sidecar = |next: &Queued| {
             !next.update.value.is_empty() && next.key.as_ref().is_some_and(|key| key.destination().is_some())
@@ -200,7 +200,7 @@ impl Importer {
         }
     }
 
-    /// Counts a version of a service as dequeued, and returns whether a newer one follows.
+    /// Decrements the count of queued updates for a service, and returns whether a newer update is still queued.
     fn is_superseded(&mut self, key: &ServiceKey) -> bool {
         let key = key.folded();
         let newer = self.versions.remove(&key).unwrap_or(1) - 1;

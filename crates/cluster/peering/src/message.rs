@@ -13,7 +13,7 @@ pub const SERVICE: &str = "hashicorp.consul.internal.peerstream.PeerStreamServic
 pub const EXCHANGE_SECRET: &str = "ExchangeSecret";
 /// The bidirectional method that carries [`Message`]s.
 pub const STREAM_RESOURCES: &str = "StreamResources";
-/// The only operation of a [`Response`].
+/// The protobuf enum value for an upsert, the only operation that a [`Response`] can carry.
 pub const UPSERT: i32 = 1;
 
 /// The type of a resource.
@@ -73,7 +73,7 @@ pub struct ExchangeResponse {
     pub stream_secret: String,
 }
 
-/// `ReplicationMessage`.
+/// A message on the peering stream: Consul's `ReplicationMessage`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Message {
     #[prost(oneof = "Payload", tags = "1, 2, 3, 4, 5")]
@@ -182,7 +182,7 @@ pub struct Status {
     pub message: String,
 }
 
-/// A whole resource.
+/// A stream message that carries the complete current value of one resource.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Response {
     #[prost(string, tag = "1")]

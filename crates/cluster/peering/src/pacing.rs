@@ -16,7 +16,7 @@ pub struct Retry {
 }
 
 impl Retry {
-    /// The pause after a failed round, shortened by up to a quarter according to `jitter` (0 to 1).
+    /// Returns the backoff after dialing has failed at every address. `jitter` (0 to 1) shortens it by up to a quarter.
     pub fn pause(&mut self, reached_follower: bool, jitter: f64) -> Duration {
         let (rounds, free, backoff) = match reached_follower {
             true => (&mut self.follower_rounds, FAST_ROUNDS, FAST_BACKOFF),
@@ -61,16 +61,16 @@ impl Rate {
 /// Minimum bytes charged per message, so that [`Rates::received_bytes`] also limits the message rate.
 pub const MESSAGE_COST_MIN: usize = 2048;
 
-/// The rate limits of one peering. They outlast its streams.
+/// The rate limiters of one peering. Their state persists across reconnections.
 #[derive(Clone, Debug)]
 pub struct Rates {
-    /// Streams opened, each of which costs a full export.
+    /// Limits how often streams are opened, since each new stream triggers a full export.
     pub streams: Rate,
-    /// Bytes received.
+    /// Limits the bytes received from the peer.
     pub received_bytes: Rate,
     /// Raft writes. Resources that arrive while a write is delayed are batched.
     pub writes: Rate,
-    /// Estimated bytes of rows written.
+    /// Limits the estimated bytes of imported rows written to Raft.
     pub written_bytes: Rate,
 }
 

@@ -12,7 +12,7 @@ use std::{
 };
 use types::{Str, peering::Peering};
 
-/// The types that the peer has subscribed to.
+/// The resource types that the peer has subscribed to.
 pub type Subscriptions = BTreeSet<Kind>;
 
 /// A resource from the peer, not yet decoded.
@@ -35,7 +35,7 @@ pub enum Event {
     Ignored,
     /// The peer is alive.
     Heartbeat,
-    /// [`Protocol::subscriptions`] grew.
+    /// The peer subscribed to another resource type; see [`Protocol::subscriptions`].
     Subscribed,
     /// The peer accepted or refused the resource with this ID.
     Answered(Str, Option<Refusal>),
@@ -50,11 +50,11 @@ pub enum Event {
 /// The protocol state of one open stream.
 #[derive(Debug)]
 pub struct Protocol {
-    /// Empty on the acceptor.
+    /// The peering's ID in the accepting cluster. Empty if this cluster is the acceptor.
     peer_id: Str,
     subscriptions: Subscriptions,
     last_nonce: u64,
-    /// IDs of sent resources, by nonce.
+    /// The IDs of the sent resources that still await an ACK or NACK, by nonce.
     unanswered: BTreeMap<u64, Str>,
     last_heartbeat: Duration,
 }
@@ -135,7 +135,7 @@ impl Protocol {
             }
             Some(Payload::Terminated(())) => Ok(Event::Terminated),
             Some(Payload::Open(_)) => Err(Failure::Protocol("the stream is already open".into())),
-            // A later version may add messages.
+            // Ignore an unknown payload, because later protocol versions may add message types.
             None => Ok(Event::Ignored),
         }
     }

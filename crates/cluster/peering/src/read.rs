@@ -8,7 +8,7 @@ use types::{
     record::{CheckServiceNode, ServiceKind},
 };
 
-/// Topics and their index when they were last read.
+/// Detects changes to a set of state store topics by remembering their index at the last read.
 #[derive(Default)]
 pub(crate) struct Watch {
     pub topics: Vec<Topic>,

@@ -58,7 +58,7 @@ fn instance(name: &str, id: &str) -> NodeService {
     NodeService { service: name.into(), id: id.into(), port: 80, ..NodeService::default() }
 }
 
-/// `east` accepts and exports; `west` dials and imports.
+/// Two peered state stores: `east` accepts and exports, and `west` dials and imports.
 struct Pair {
     east: Store,
     west: Store,
@@ -127,7 +127,7 @@ impl Pair {
         apply(&mut self.east, Command::ConfigEntrySet { entry, cas: None });
     }
 
-    /// Exports services, each to a peer.
+    /// Exports services from `east`, given as (service, peer) pairs.
     fn export(&mut self, exports: &[(&str, &str)]) {
         let service = |(name, peer): &(&str, &str)| ExportedService {
             name: Str::new(name),

@@ -178,7 +178,7 @@ impl Token {
         })
     }
 
-    /// The dialer's record, without its local ID, name, partition and metadata.
+    /// Builds the dialer's peering record from the token, leaving the local ID, name, partition and metadata unset.
     pub fn peering(&self) -> Peering {
         Peering {
             peer_id: self.peer_id.clone(),

@@ -53,7 +53,7 @@ tokio::task_local! {
 
 struct Call {
     response: oneshot::Sender<Bytes>,
-    /// The size of the request if it is large, or zero.
+    /// The request's size if it exceeds the fragmentation threshold `WHOLE_BYTES_MAX`; otherwise zero.
     large_bytes: usize,
     advanced_at: Option<Instant>,
     upstream: Option<Upstream>,
@@ -74,7 +74,7 @@ impl Call {
 
 #[derive(Default)]
 pub(crate) struct Calls {
-    /// Ordered by request ID, so that a lost connection fails its calls in the same order in every run of a simulation.
+    /// The pending calls by request ID. An ordered map makes a lost connection fail them deterministically in simulations.
     waiting: BTreeMap<u64, Call>,
     /// The total size of the large requests in `waiting`.
     large_bytes: usize,
@@ -86,7 +86,7 @@ impl Calls {
         self.waiting.is_empty()
     }
 
-    /// Adds a call of the current task.
+    /// Registers a pending call on behalf of the current task.
     pub(crate) fn insert(&mut self, id: u64, request_bytes: usize, response: oneshot::Sender<Bytes>) {
         let large_bytes = if request_bytes > WHOLE_BYTES_MAX { request_bytes } else { 0 };
         let upstream = UPSTREAM.try_with(Clone::clone).ok().flatten();

@@ -26,7 +26,7 @@ const SMOOTHING: u32 = 4;
 /// The reachability of a datacenter. Callers pass the current time.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Reach {
-    /// Requests that failed in a row.
+    /// The number of consecutive failed requests.
     pub failures: u32,
     /// Average round trip.
     pub round_trip: Option<Duration>,

@@ -173,7 +173,7 @@ impl From<Request> for Envelope {
 }
 
 impl Body {
-    /// A write from this agent.
+    /// Builds a write request that is labelled with this agent's format version.
     pub(crate) fn submit(command: Command, hops: u8) -> Self {
         Self::Submit { command, hops, format: FORMAT }
     }
@@ -252,7 +252,7 @@ mod tests {
     use crate::facts::tests::samples;
     use types::codec;
 
-    /// Each sample as released servers send it, in hexadecimal.
+    /// Golden data: the hex encoding of each sample message, as released servers send it.
     const WIRE: &str = include_str!("envelope/wire.txt");
 
     #[test]

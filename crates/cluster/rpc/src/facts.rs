@@ -27,11 +27,11 @@ pub(crate) enum Sender {
     Stranger,
     /// Any agent, even one without a certificate yet.
     Newcomer,
-    /// Any agent with a certificate.
+    /// Any agent with a certificate may send the request.
     Agent,
-    /// A server of any datacenter.
+    /// A server of any datacenter may send the request.
     AnyServer,
-    /// A server of this datacenter.
+    /// Only a server of this datacenter may send the request.
     Server,
 }
 
@@ -70,7 +70,7 @@ impl Sender {
 pub(crate) enum Responder {
     /// Only the server that receives the request.
     This,
-    /// Any server of the datacenter.
+    /// Any server of the datacenter can answer the request.
     Any,
     /// The datacenter's leader. Other servers forward the request.
     Leader,
@@ -79,9 +79,9 @@ pub(crate) enum Responder {
 /// The rate limit class of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Load {
-    /// A read.
+    /// The request counts against the read rate limit.
     Read,
-    /// A write.
+    /// The request counts against the write rate limit.
     Write,
 }
 

@@ -14,7 +14,7 @@ const IDLE_INTERVALS: u32 = 10;
 /// Seconds that a ping may go unanswered.
 const TIMEOUT_SECONDS: u32 = 5;
 
-/// Returns `true` after closing a connection that has fallen silent, and `false` if it ended otherwise.
+/// Monitors a connection until it ends. Returns `true` if it was closed here because the server stopped responding.
 pub(crate) async fn watch(conn: Weak<Conn>) -> bool {
     let (mut received, mut requests, mut silent) = (0, 0, 0);
     loop {

@@ -43,7 +43,7 @@ pub struct Rates {
     pub read: Option<f64>,
     /// Rate of writes that a server accepts.
     pub write: Option<f64>,
-    /// Requests that a client agent sends (`limits.rpc_rate`).
+    /// The rate limit on a client agent's outgoing RPCs, per second (`limits.rpc_rate`).
     pub send: Option<f64>,
     /// Burst size for `send` (`limits.rpc_max_burst`).
     pub send_burst: u32,

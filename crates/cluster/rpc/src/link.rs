@@ -14,7 +14,7 @@ use tokio::{
     time::Instant,
 };
 
-/// How many whole frames may wait for the writer of one connection.
+/// Maximum number of unfragmented frames in the write queue of one connection.
 const WRITE_QUEUE: usize = 1024;
 /// How many bytes the writer gathers before it writes.
 const WRITE_GATHER_BYTES: usize = 256 << 10;
@@ -24,16 +24,16 @@ const WRITE_GATHER_BYTES: usize = 256 << 10;
 pub(crate) enum Framing {
     /// Large messages wait, because the server has not yet replied to the fragmentation offer.
     Offered,
-    /// As fragments.
+    /// Large messages are split into fragments.
     Fragments,
-    /// As one frame, which every release reads.
+    /// A large message is sent as a single frame, which every release can read.
     Whole,
 }
 
 /// A work item for the writer.
 enum Job {
     Frame(Kind, u64, Bytes),
-    /// [`State`] has changed.
+    /// Wakes the writer because the shared [`State`] has changed.
     State,
 }
 
@@ -41,7 +41,7 @@ struct State {
     framing: Framing,
     /// Queued large messages. Bounded by the pending calls on a client, and by the in-flight request limit on a server.
     large: Outgoing,
-    /// Messages that were abandoned after a part was sent.
+    /// The IDs of large messages that were cancelled after some of their fragments had been sent.
     abandoned: Vec<u64>,
     /// IDs of queued responses for which a progress report is due.
     queued: Vec<u64>,
@@ -60,7 +60,7 @@ pub(crate) struct Link {
     state: Mutex<State>,
 }
 
-/// Writes what its [`Link`] queues.
+/// The writing half of a connection, which sends the messages queued through its [`Link`].
 pub(crate) struct Writer {
     link: Arc<Link>,
     jobs: mpsc::Receiver<Job>,
@@ -89,7 +89,7 @@ impl Link {
         self.state.lock().framing
     }
 
-    /// Large messages that are not completely sent.
+    /// Returns the number of large messages that have not been sent completely.
     pub(crate) fn backlog(&self) -> usize {
         self.state.lock().large.len()
     }
@@ -222,7 +222,7 @@ impl Writer {
             // TLS may buffer data that the socket did not accept immediately.
             write.flush().await?;
             buf.clear();
-            // An idle connection keeps no buffer.
+            // Free the write buffer if the connection is idle or the buffer has grown too large.
             if (!has_more && self.jobs.is_empty()) || buf.capacity() > 4 * WRITE_GATHER_BYTES {
                 buf = BytesMut::new();
             }

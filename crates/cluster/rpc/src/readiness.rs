@@ -5,18 +5,18 @@ use tokio::sync::watch;
 /// Tracks a server's startup, and the leader initialization that follows each election and each restore.
 #[derive(Default, Debug)]
 pub struct Readiness {
-    /// Log index at which the last completed initialization began.
+    /// The log index at which the most recently completed leader initialization began.
     initialized: watch::Sender<u64>,
     ready: watch::Sender<bool>,
 }
 
 impl Readiness {
-    /// Records that the initialization which began at log index `index` is complete.
+    /// Records the completion of the leader initialization that began at log index `index`.
     pub fn set_initialized(&self, index: u64) {
         self.initialized.send_replace(index);
     }
 
-    /// Waits for an initialization on this server that began after log index `index`. Cancel safe.
+    /// Waits until this server completes a leader initialization that began after log index `index`. Cancel safe.
     pub async fn initialized_after(&self, index: u64) {
         // The sender lives as long as self, so this cannot fail.
         let _ = self.initialized.subscribe().wait_for(|at| *at > index).await;

@@ -26,7 +26,7 @@ struct Listing {
 }
 
 impl Replica {
-    /// As [`Reader::query`]. Each call has the same query, with `min_index` either 0 or the index of the last response. Cancel safe.
+    /// Like [`Reader::query`]. Every call must pass the same query, with `min_index` 0 or the last response's index. Cancel safe.
     pub fn query<'a>(
         &'a mut self,
         reader: &'a dyn Reader,

@@ -94,8 +94,8 @@ pub struct AutopilotReport {
     pub servers: Vec<ServerReport>,
     /// The redundancy zones; empty if none are configured.
     pub zones: Vec<ZoneReport>,
-    /// `None` while automated upgrades are idle and have their default settings. The fields above are frozen, so this travels in
-    /// [`Response::AutopilotUpgrade`](crate::message::Response::AutopilotUpgrade).
+    /// The state of the automated upgrade; `None` if idle with default settings. This struct's wire format is frozen, so the field is sent
+    /// in [`Response::AutopilotUpgrade`](crate::message::Response::AutopilotUpgrade).
     #[serde(skip)]
     pub upgrade: Option<UpgradeReport>,
 }
@@ -119,16 +119,16 @@ pub enum UpgradeStatus {
     Disabled,
     /// All servers have the same version.
     Idle,
-    /// Too few new servers are stable.
+    /// Too few servers of the new version are stable enough to be promoted.
     AwaitNewVoters,
     /// New servers are being promoted.
     Promoting,
     /// Old servers are being demoted.
     Demoting,
-    /// The leader is the last old voter.
+    /// The leader is the last voter on the old version, and must transfer leadership.
     LeaderTransfer,
     /// Only new servers vote, but old servers still outnumber them.
     AwaitNewServers,
-    /// The old servers can be removed.
+    /// The servers on the old version can now be removed.
     AwaitServerRemoval,
 }

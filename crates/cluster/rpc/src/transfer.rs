@@ -12,13 +12,13 @@ pub(crate) use incoming::Incoming;
 pub(crate) use outgoing::{Advanced, Outgoing};
 use std::time::Duration;
 
-/// Larger messages are fragmented.
+/// The largest message that is sent as one frame; larger messages are fragmented.
 pub(crate) const WHOLE_BYTES_MAX: usize = 16 << 10;
-/// The total size of the messages that may be partly sent in one direction of a connection.
+/// Maximum combined size of the partly sent messages in one direction of a connection.
 const PARTIAL_BYTES_MAX: usize = 80 << 20;
-/// The shortest time between two reports that a message is advancing.
+/// Minimum interval between two progress reports for a large message.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-/// A fragment starts with the kind of its message and that message's length.
+/// The size of a fragment's header, which holds the kind and total length of its message.
 const FRAGMENT_HEADER: usize = 5;
 
 const _: () = assert!(PARTIAL_BYTES_MAX > FRAME_BYTES_MAX);

@@ -37,7 +37,7 @@ const RUNNING_MAX: usize = 2048;
 /// A probe that is queued for longer than this fails, so that an overloaded checker leaves no stale passing status.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The settings of a checker.
+/// The settings of an agent that runs the health checks of external nodes.
 pub struct Settings {
     /// The agent's node name.
     pub node: Str,
@@ -45,7 +45,7 @@ pub struct Settings {
     pub partition: Str,
     /// The networks that probes may connect to.
     pub allowed_networks: Vec<Cidr>,
-    /// Additional successes before a check passes.
+    /// How many successes after the first are required before a check becomes passing.
     pub passing_threshold: u32,
     /// Additional failures before a check becomes critical.
     pub critical_threshold: u32,
@@ -173,7 +173,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Keeps the checks that are unchanged, starts new ones and stops the rest.
+    /// Reconciles the running checks with the assigned `rows`: keeps unchanged checks, starts new ones and stops the rest.
     fn assign(&mut self, rows: &[Arc<HealthCheck>]) {
         let (mut earlier, now) = (std::mem::take(&mut self.running), self.probes.started.elapsed());
         for row in rows {
@@ -199,7 +199,7 @@ impl Checker {
         let probing = async move {
             loop {
                 sleep(pause).await;
-                // Boxed, so that a waiting check takes little memory.
+                // Box the probe's future, so that the task takes little memory while it waits between probes.
                 let seen = Box::pin(probes.probe(kind, &definition)).await;
                 check.lock().observe(seen, probes.thresholds, probes.started.elapsed());
                 pause = std::mem::replace(&mut next_pause, definition.interval);

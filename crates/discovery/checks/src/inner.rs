@@ -82,7 +82,7 @@ impl Inner {
         }
     }
 
-    /// Monotonic milliseconds.
+    /// Returns the milliseconds since startup, on the monotonic clock.
     pub(crate) fn now_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64
     }

@@ -62,7 +62,7 @@ impl Prober {
 
     /// Runs one probe until it completes or times out. Cancel safe: dropping the future stops the probe and anything it started.
     pub(crate) async fn probe(&self, kind: ProbeKind, c: &CheckDefinition, limit: usize) -> Outcome {
-        // The semaphore is never closed.
+        // `acquire` cannot fail, because the semaphore is never closed.
         let _permit = self.running.acquire().await;
         self.shared.load_full().probe(kind, c, limit).await
     }

@@ -140,7 +140,7 @@ fn with_node_update(command: &Command) -> Command {
     }
 }
 
-/// Runs until shutdown.
+/// Runs the anti-entropy loop, which syncs local services and checks to the catalog, until shutdown.
 pub(crate) async fn run(inner: Arc<Inner>) {
     let now = Instant::now();
     let mut this = Loop {

@@ -29,20 +29,20 @@ pub enum Query {
 /// A command that prints addresses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exec {
-    /// A path, or a name on `PATH`.
+    /// The program to run: a path, or a name to look up on `PATH`.
     pub program: String,
     /// The arguments, treated as secrets because any may be a credential.
     pub arguments: Vec<SecretToken>,
 }
 
-/// EC2 instances or ECS tasks with a tag.
+/// An auto-join query for the EC2 instances or ECS tasks that have a given tag.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Aws {
     /// `tag_key` and `tag_value`.
     pub tag: (String, String),
     /// The resource type to list.
     pub resource: AwsResource,
-    /// The region; by default the host's.
+    /// The AWS region to search; defaults to the region in which this agent runs.
     pub region: Option<String>,
     /// The URL of the EC2 or ECS API.
     pub endpoint: Option<String>,
@@ -57,13 +57,13 @@ pub struct Aws {
 /// The `service` of an AWS query, with its service-specific options.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AwsResource {
-    /// `ec2`
+    /// Discover EC2 instances (`service=ec2`).
     Instances(AddressType),
-    /// `ecs`
+    /// Discover ECS tasks (`service=ecs`).
     Tasks {
-        /// A cluster's name or ARN; by default all.
+        /// The name or ARN of the ECS cluster to search; `None` searches all clusters.
         cluster: Option<String>,
-        /// A task definition family; by default all.
+        /// The task definition family to select; `None` selects all families.
         family: Option<String>,
     },
 }
@@ -86,11 +86,11 @@ pub struct Azure {
     pub interfaces: AzureInterfaces,
     /// The subscription to search.
     pub subscription_id: Option<String>,
-    /// The tenant of the client.
+    /// The Microsoft Entra tenant in which to authenticate.
     pub tenant_id: Option<String>,
-    /// An application or a user-assigned managed identity.
+    /// The client ID of the application or user-assigned managed identity to authenticate as.
     pub client_id: Option<String>,
-    /// `secret_access_key`, or empty.
+    /// The client secret, from the query's `secret_access_key`; empty if not given.
     pub client_secret: SecretToken,
 }
 
@@ -106,19 +106,19 @@ pub enum AzureInterfaces {
 /// Compute Engine instances with a network tag, a label or both.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Gce {
-    /// `tag_value`
+    /// The network tag that instances must have (`tag_value`).
     pub tag: Option<String>,
-    /// `label_key` and `label_value`.
+    /// The label that instances must have (`label_key` and `label_value`).
     pub label: Option<(String, String)>,
-    /// `project_name`; by default the host's.
+    /// The project to search (`project_name`); defaults to the project in which this agent runs.
     pub project: Option<String>,
     /// A validated regular expression that must match the whole zone name.
     pub zone_pattern: Option<String>,
-    /// Replaces the application default credentials.
+    /// A credentials file to use instead of the application default credentials.
     pub credentials_file: Option<String>,
 }
 
-/// Kubernetes pods.
+/// An auto-join query for Kubernetes pods.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Kubernetes {
     /// The path of a kubeconfig file.
@@ -267,7 +267,7 @@ impl Query {
         Self::read(entry).map(|(query, _warnings)| query).map_err(InvalidQuery)
     }
 
-    /// The query, and a warning for each mistake that Consul tolerates.
+    /// Parses a join entry into a query. Also returns a warning for each mistake that Consul tolerates.
     fn read(entry: &str) -> Result<(Self, Vec<String>), String> {
         if let Some(line) = command_line(entry) {
             return Ok((Self::Exec(exec(line).map_err(|e| format!("exec: {e}"))?), Vec::new()));

@@ -3,7 +3,7 @@
 use std::fmt;
 use types::Str;
 
-/// A line of a file.
+/// The file and line at which a setting was defined.
 #[derive(Clone, Debug)]
 pub struct Origin {
     pub(crate) file: Str,

@@ -1,4 +1,4 @@
-//! Rules that stop an agent from starting, although a reload tolerates some of them.
+//! Configuration checks that are fatal at startup. A reload tolerates some of the same violations.
 
 use crate::{gossip_key, hint, node_id, origin::located, settings::RuntimeConfig, watch};
 
@@ -40,7 +40,7 @@ pub fn check(c: &RuntimeConfig) -> Result<(), String> {
     let kind = if c.server { "server" } else { "client" };
     let failed = |what: String| format!("Failed to start Consul {kind}: {what}");
     let protocol = c.rpc.protocol;
-    // Zero or less selects the default.
+    // A protocol version of zero or less selects the default, so only positive values are checked.
     if protocol > 0 && !(2..=3).contains(&protocol) {
         let side = if protocol < 2 { "low" } else { "high" };
         return Err(failed(format!("Protocol version '{protocol}' too {side}. Must be in range: [2, 3]")));

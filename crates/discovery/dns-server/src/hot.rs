@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// The outcome of handling a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Done {
-    /// The answer is in the buffer.
+    /// The DNS response has been written to the output buffer.
     Answered,
     /// The packet gets no response.
     Dropped,
@@ -186,7 +186,7 @@ impl Hot {
         self.fail(packet, Transport::Udp, out)
     }
 
-    /// Writes `SERVFAIL`.
+    /// Writes a `SERVFAIL` response for the query `packet` to `out`.
     pub fn fail(&mut self, packet: &[u8], transport: Transport, out: &mut Vec<u8>) -> Done {
         let Parsed::Question(request) = parse(packet, transport) else { return Done::Dropped };
         let ctx = context(&self.shared, &self.config, 0, 0);

@@ -88,7 +88,7 @@ fn is_conclusive(reply: &[u8]) -> bool {
 /// and is used only if no recursor returns a complete answer.
 pub(crate) async fn addresses(net: &dyn Net, host: &Name, config: &DnsConfig, seed: u64) -> Vec<OwnedRecord> {
     let mut rng = SmallRng::seed_from_u64(seed);
-    // One question, recursion desired, type A, class IN.
+    // Build a DNS query with recursion desired and one question of type A, class IN.
     let mut packet = vec![0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     packet.extend_from_slice(host.wire());
     packet.extend_from_slice(&[0, 1, 0, 1]);

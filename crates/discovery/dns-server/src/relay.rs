@@ -5,7 +5,7 @@ use dns::{DnsConfig, Parsed, Transport, parse};
 use std::sync::atomic::Ordering::Relaxed;
 use types::SecretToken;
 
-/// A query and its caller. The agent's DNS settings apply where a field is empty.
+/// A DNS query relayed over gRPC, with the caller's token and tenancy. Empty fields default to the agent's DNS settings.
 pub struct Relayed<'a> {
     /// The DNS message.
     pub packet: &'a [u8],

@@ -60,7 +60,7 @@ pub struct Observation {
     pub status: &'static str,
     /// The probe's output.
     pub output: Str,
-    /// False if the checker did not try the target. Such a failure never deregisters a service.
+    /// Whether the probe actually tried to reach its target. An inconclusive failure never deregisters a service.
     pub is_conclusive: bool,
 }
 

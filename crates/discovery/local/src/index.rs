@@ -29,9 +29,9 @@ pub(crate) struct Index {
     checks: BTreeMap<Option<Key>, BTreeSet<Key>>,
     /// Services by port.
     pub ports: BTreeSet<(i64, Key)>,
-    /// Services that are not in sync.
+    /// The services that still need to be synced to the catalog.
     pub pending_services: BTreeSet<Key>,
-    /// Checks that are not in sync.
+    /// The checks that still need to be synced to the catalog.
     pub pending_checks: BTreeSet<Key>,
     pub touched: Touched,
 }
@@ -105,7 +105,7 @@ impl Registry {
         Some(entry)
     }
 
-    /// Rebuilds the sets of pending rows after a change to all sync states.
+    /// Rebuilds `pending_services` and `pending_checks` from the `in_sync` flags, after those were changed in bulk.
     pub(crate) fn find_pending(&mut self) {
         let services = self.services.iter().filter(|(_, s)| !s.sync.in_sync);
         self.index.pending_services = services.map(|(key, _)| key.clone()).collect();
@@ -131,7 +131,7 @@ mod tests {
         assert_eq!(r.take_touched(), Touched { all: false, services: [key("web")].into() });
         r.update_check(&key("web"), "passing", "", 0, 0.0);
         assert_eq!(r.take_touched(), Touched::default());
-        // The check moves to the other service.
+        // Registering the check under `db` moves it away from `web`, so both services count as touched.
         put(&mut r, &ServiceDefinition { checks: vec![ttl("web")], ..service("db", "db") });
         assert_eq!(r.take_touched().services, [key("db"), key("web")].into());
         assert_eq!(r.checks_of(&key("web")), []);

@@ -40,7 +40,7 @@ pub enum Step {
     Quiet,
     /// The result changed: call the handler, then query again.
     Fire {
-        /// `CONSUL_INDEX` of the handler.
+        /// The value passed to the watch handler as `CONSUL_INDEX`.
         index: String,
         /// The handler's input, as compact JSON.
         json: String,
@@ -173,7 +173,7 @@ mod tests {
         assert!(fires(w.answered(5, None, Some("{}"))));
         // The blocking query timed out.
         assert!(!fires(w.answered(5, None, Some("{}"))));
-        // Another row of the table changed.
+        // The index advances but the result is the same, as when an unrelated row changes. The handler must not fire.
         assert!(!fires(w.answered(6, None, Some("{ }"))));
         assert_eq!(w.request().query, [("index", "6".to_owned())]);
         assert!(fires(w.answered(7, None, Some(r#"{"a":[]}"#))));
@@ -230,7 +230,7 @@ mod tests {
         assert!(fires(w.answered(5, None, None)));
         w.failed();
         assert_eq!(w.request().query, first);
-        // A recovered cluster may reuse the index.
+        // New content at the same index must fire the handler, because a recovered cluster may reuse indexes.
         assert!(fires(w.answered(
             5,
             None,

@@ -51,10 +51,10 @@ struct Service {
     id: Str,
 }
 
-/// The entries of a prefix or the instances of a service.
+/// A local copy of the KV entries under a prefix, or of a service's instances, kept current through `/v1/changes`.
 #[derive(Debug)]
 pub(crate) struct Replica {
-    /// Compact JSON, by [`RowId::sort_key`].
+    /// The compact JSON of each row, keyed by [`RowId::sort_key`].
     rows: BTreeMap<RowId, String>,
     pub(crate) since: u64,
     pub(crate) epoch: String,

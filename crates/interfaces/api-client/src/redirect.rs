@@ -23,7 +23,7 @@ pub(crate) struct Place {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Ask {
     pub(crate) place: Place,
-    /// Path and query, encoded.
+    /// The request's path and query string, percent-encoded.
     pub(crate) path: String,
 }
 

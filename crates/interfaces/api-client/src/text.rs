@@ -19,7 +19,7 @@ pub enum TextError {
     /// The encoding is not supported.
     #[error("{origin}: {error}")]
     Encoding {
-        /// The file, or another name for the input.
+        /// The file's path, or a description of the input if it is not a file.
         origin: String,
         /// The position and cause of the decoding error.
         error: NotText,

@@ -17,7 +17,7 @@ use types::{
 /// An error in decoding a config entry. `Display` gives the text after `Request decoding failed: `.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EntryError {
-    /// Not an object.
+    /// The config entry is not a JSON object.
     #[error("'' expected a map, got '{0}'")]
     NotAnObject(&'static str),
     /// The `Kind` key is missing.
@@ -144,7 +144,7 @@ pub fn encode_response(out: &mut Vec<u8>, entry: &ConfigEntry) {
     encode(out, &shown);
 }
 
-/// Appends an entry.
+/// Appends the JSON encoding of a config entry to `out`.
 pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry) {
     let mut json = JsonSink::new(out);
     json.begin_object();

@@ -118,7 +118,7 @@ pub fn decode(value: &Json) -> Result<IntentionBody, EntryError> {
     })
 }
 
-/// Appends one source of an entry as an intention.
+/// Encodes one source of a `service-intentions` entry as an intention in JSON.
 pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry, source: &IntentionSource) {
     let legacy = !source.legacy_id.is_empty();
     let from = source.owner(&entry.tenancy);

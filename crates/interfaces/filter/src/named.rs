@@ -12,9 +12,9 @@ use types::{Str, record::Map};
 /// String and list fields by name. A name may contain dots, and expressions write it like a selector path.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Named {
-    /// Single values.
+    /// The single-valued fields that a filter can select, by name.
     pub texts: Map,
-    /// Lists.
+    /// The list-valued fields that a filter can select, by name.
     pub lists: BTreeMap<Str, Vec<Str>>,
 }
 

@@ -78,7 +78,7 @@ impl ConnectCaService for Ca {
         if csr.is_empty() {
             return Err(Status::invalid_argument("CSR is required"));
         }
-        // The leader checks the token against the identity in the CSR.
+        // No ACL check is needed here: the leader checks the token against the identity in the CSR.
         let signed = self.0.rpc.authority(None, &token, CaRequest::Sign { csr: csr.into() }).await;
         // A new secondary datacenter refuses every CSR until it has reached the primary. The client should retry.
         if let Err(RequestError::Refused(reason)) = &signed

@@ -23,7 +23,7 @@ pub struct ServerInfo {
     pub lan_address: IpAddr,
     /// Advertised WAN address.
     pub wan_address: IpAddr,
-    /// Consul API level.
+    /// The Consul version whose API the server implements.
     pub version: Str,
 }
 
@@ -140,7 +140,7 @@ pub(crate) async fn admit_client<T: Sync>(
     admitted.map_err(status)
 }
 
-/// The values of a response stream.
+/// Produces the successive messages of a server-streaming gRPC response.
 pub(crate) trait Source: Send + 'static {
     type Message: prost::Message + Clone + PartialEq + 'static;
 

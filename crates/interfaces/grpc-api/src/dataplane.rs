@@ -51,7 +51,7 @@ impl Dataplane {
             Some(tenancy) => tenancy,
             None => self.0.rpc.token_tenancy(token).await.map_err(status)?,
         };
-        // The catalog finds a node by name or by ID.
+        // One query covers both ways to specify the node, because the catalog accepts either a node name or a node ID.
         let services = Query::NodeServices {
             tenancy: rpc::request_tenancy(
                 &Tenancy::default(),
@@ -129,7 +129,7 @@ fn to_struct(object: Map<String, Value>) -> Struct {
     Struct { fields: object.into_iter().map(|(key, value)| (key, to_value(value))).collect() }
 }
 
-/// The recursion is bounded by the nesting limit of the JSON parser.
+/// Converts JSON to a protobuf `Value`. The JSON parser's nesting limit bounds the recursion.
 fn to_value(json: Value) -> prost_types::Value {
     match json {
         Value::Null => Kind::NullValue(NullValue::NullValue.into()).into(),

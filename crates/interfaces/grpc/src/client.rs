@@ -16,7 +16,7 @@ use tokio::{
 };
 use tonic::{body::Body, metadata::GRPC_CONTENT_TYPE};
 
-/// One connection. Dropping it closes the connection and ends its calls.
+/// A gRPC client on a single HTTP/2 connection. Dropping it closes the connection and ends its calls.
 pub struct Client {
     requests: http2::SendRequest<Body>,
     _tasks: Arc<Mutex<JoinSet<()>>>,

@@ -22,20 +22,20 @@ const EMPTY_ACCEPT: u8 = 0x80 | 19;
 /// The HPACK parser state at the next byte of a frame's payload.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Position {
-    /// The start of a header field.
+    /// At the start of an HPACK header field.
     Field,
-    /// The continuation of a multi-byte integer.
+    /// Within the continuation bytes of an HPACK integer.
     Integer,
-    /// The length of a literal value.
+    /// At the length byte of an HPACK literal value.
     Length,
-    /// Part of a literal value with this many bytes left.
+    /// Within an HPACK literal value, with this many bytes left.
     Value(u8),
     /// The rest of the frame needs no inspection.
     Skip,
 }
 
 impl Position {
-    /// The position after `byte` (RFC 7541, section 6).
+    /// Returns the HPACK scanner's state after it consumes `byte` (RFC 7541, section 6).
     fn after(self, byte: u8) -> Self {
         match (self, byte) {
             // An indexed field or a table size update.

@@ -9,7 +9,7 @@
 //! 2. Implement the generated trait. A method with a response stream returns [`streaming()`].
 //! 3. Add it to the agent's [`Router`]: `.with(NameServer::new(service).max_decoding_message_size(MESSAGE_MAX))`.
 
-// Generated code refers to `grpc::Codec`, in this crate too.
+// This alias lets the path `grpc::Codec` in generated code resolve inside this crate too.
 extern crate self as grpc;
 
 mod client;

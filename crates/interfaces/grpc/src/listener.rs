@@ -81,7 +81,7 @@ pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive,
         }
     }
     drop(listener);
-    // Dropping the set aborts the connections that remain.
+    // Wait for the connections to drain. Any still open at the timeout are aborted when the `JoinSet` is dropped.
     let _ = timeout(DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
 }
 

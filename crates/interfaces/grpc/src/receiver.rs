@@ -25,9 +25,9 @@ pub enum ReceiveError {
 /// The incoming messages of a call, still encoded.
 pub struct Receiver {
     body: Body,
-    /// Received and not yet consumed.
+    /// Body bytes that have been received but not consumed yet.
     chunk: Bytes,
-    /// The prefix or message that is being assembled.
+    /// The bytes collected so far of the current length prefix or message.
     partial: Vec<u8>,
     /// Size of the next message, once its prefix is read.
     size: Option<usize>,

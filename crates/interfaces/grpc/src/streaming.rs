@@ -26,13 +26,13 @@ use tonic::{
 
 /// Maximum number of messages queued for a slow client.
 const QUEUE_MAX: usize = 4;
-/// How long the queue may stay full.
+/// How long a send waits for room in a stream's full queue before it fails.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Items are boxed because a channel allocates room for 32 of them, whatever its bound.
+/// A stream's queue of outgoing frames. They are boxed because a tokio channel allocates 32 slots, whatever its bound.
 type Queue = mpsc::Sender<Box<Result<Frame<Bytes>, Status>>>;
 
-/// A queue and the body that carries its frames.
+/// Creates a frame queue and the HTTP body that streams the queued frames.
 fn queue() -> (Queue, Body) {
     let (queue, frames): (Queue, _) = mpsc::channel(QUEUE_MAX);
     (queue, Body::new(StreamBody::new(ReceiverStream::new(frames).map(|frame| *frame))))

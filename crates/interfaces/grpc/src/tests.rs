@@ -143,7 +143,7 @@ async fn unknown_services_and_methods_are_named() {
 #[tokio::test(start_paused = true)]
 async fn each_service_has_its_own_size_limit() {
     for (path, limit) in [(CHECK, MESSAGE_MAX), (ECHO, ECHO_MAX)] {
-        // The field's key and length take five bytes.
+        // The protobuf field's tag and length take five bytes, so this message is exactly at the limit.
         let largest = [prefix(limit), "x".repeat(limit - 5).encode_to_vec()].concat();
         let (body, status) = call(path, "identity", &largest).await;
         assert_eq!(status.code(), Code::Ok, "{path}");
@@ -167,7 +167,7 @@ async fn malformed_and_compressed_requests_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn an_empty_authority_is_accepted() {
     let (mut io, _tasks) = connect_raw().await;
-    // The second request takes its path from the dynamic table.
+    // The second request refers to its `:path` by an index into the HPACK dynamic table (0xbe).
     let literal = [&[0x45, u8::try_from(CHECK.len()).unwrap()], CHECK.as_bytes()].concat();
     for (stream, path) in [(1, &literal[..]), (3, &[0xbe])] {
         let fields = [&[0x83, 0x86], path, &[0x81]].concat();

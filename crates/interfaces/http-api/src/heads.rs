@@ -6,7 +6,7 @@ use http_heads::is_odd;
 /// Maximum size of a request line and headers.
 pub(crate) const HEAD_MAX: usize = 1 << 20;
 
-/// Path and query, encoded.
+/// An HTTP request target: its path and query string, percent-encoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Target {
     pub(crate) path: String,

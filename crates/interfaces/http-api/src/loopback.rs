@@ -118,7 +118,7 @@ impl Loopback {
     }
 }
 
-/// Path and parameters, encoded.
+/// Builds a percent-encoded URI from a path and query parameters.
 fn uri(path: &str, query: &[(&'static str, String)]) -> String {
     use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
     const PART: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

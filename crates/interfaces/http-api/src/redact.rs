@@ -9,7 +9,7 @@ const LOGGED_BYTES_MAX: usize = 512;
 const PARAMETERS_MAX: usize = 16;
 const UUID_BYTES: usize = 36;
 
-/// Parameters whose values are logged.
+/// The query parameters whose values are safe to log.
 const PUBLIC: &[&str] = &[
     "ap",
     "cached",
@@ -42,7 +42,7 @@ const PUBLIC: &[&str] = &[
 ];
 /// Path prefixes that may precede a token secret. The legacy ACL API puts secrets there, and clients confuse secret and accessor IDs.
 const SECRET_PATHS: [&str; 4] = ["/acl/token/", "/acl/info/", "/acl/clone/", "/acl/destroy/"];
-/// Text that precedes a secret, such as a token appended with the wrong separator.
+/// Substrings that indicate that a secret follows, such as a `token=` that was appended to a URL with the wrong separator.
 const SECRET_PREFIXES: [&str; 3] = ["token=", "token%3d", "value: '"];
 
 pub(crate) fn url(path: &str, query: Option<&str>) -> String {

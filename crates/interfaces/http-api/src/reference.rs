@@ -105,7 +105,7 @@ fn the_generated_files_are_current() {
     for (name, text) in &files {
         let path = directory.join(name);
         let is_current = fs::read_to_string(&path).is_ok_and(|written| written == *text);
-        // Rewriting an unchanged file would rebuild the agent, which embeds it.
+        // Write the file only if it has changed: the agent embeds it, so any write triggers a rebuild.
         if !is_current {
             assert!(
                 std::env::var_os("PRAETOR_UPDATE").is_some(),

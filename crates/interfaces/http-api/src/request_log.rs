@@ -6,9 +6,9 @@ use parking_lot::Mutex;
 use std::{net::IpAddr, time::Duration};
 use tokio::time::Instant;
 
-/// Period of the rate limit. An identical failure is logged once per period.
+/// The window for rate-limiting the log of failed requests. An identical failure is logged once per window.
 const FAILURE_WINDOW: Duration = Duration::from_secs(10);
-/// Failed requests logged per period.
+/// Maximum number of failed requests logged per `FAILURE_WINDOW`.
 const FAILURES_MAX: usize = 200;
 /// Maximum failures logged per period and client address, so that one client cannot crowd out other clients' failures.
 const FAILURES_PER_CLIENT_MAX: usize = 50;

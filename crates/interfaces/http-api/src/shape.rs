@@ -1,6 +1,6 @@
 //! Representations of a query result. The shape is part of the key of a cached response.
 
-/// The representation that a request selects.
+/// How a query result is rendered as an HTTP response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Shape {
     /// The default representation.
@@ -18,7 +18,7 @@ pub(crate) enum Shape {
     },
     /// Federation states as a map from datacenter to gateways.
     Gateways,
-    /// The only row, 404 when there is none.
+    /// The result's single row as an object, or 404 if the result is empty.
     One,
     /// Like `One`, but the 404 has no query metadata headers.
     OneOrSilence,

@@ -10,7 +10,7 @@ use runtime::{Tasks, WallClock};
 use std::{net::IpAddr, sync::Arc};
 use tokio::sync::Semaphore;
 
-/// Configuration, ports, caches and limits of one server.
+/// The configuration, backend interfaces, caches and limits of one HTTP server.
 pub(crate) struct Shared {
     pub(crate) config: ArcSwap<HttpConfig>,
     pub(crate) query: Arc<dyn Reader>,

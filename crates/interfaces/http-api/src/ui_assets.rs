@@ -23,7 +23,7 @@ macro_rules! files {
     ($($name:literal),+ $(,)?) => { &[$(($name, include_bytes!(concat!("../../../../ui/", $name)))),+] };
 }
 
-/// Every file that the page loads.
+/// The embedded files of the web UI, as (name, content) pairs.
 const FILES: &[(&str, &[u8])] = files![
     "address.js",
     "api.js",

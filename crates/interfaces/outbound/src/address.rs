@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 use types::SecretToken;
 use url::{Host, Position, Url};
 
-/// Replaces a secret in messages.
+/// The placeholder for a secret in error messages.
 const REDACTED: &str = "***";
 
 /// An `http` or `https` URL without credentials.
@@ -102,7 +102,7 @@ impl Target {
         }
     }
 
-    /// The URL for messages.
+    /// Returns the URL with its secrets redacted, for use in messages.
     pub(crate) fn redacted(&self) -> String {
         redact_url(self.url.as_str())
     }

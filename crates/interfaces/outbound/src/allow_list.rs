@@ -1,4 +1,4 @@
-//! Confines connections whose targets come from an untrusted source.
+//! Restricts outbound connections to an allow list when their destination comes from an untrusted source.
 
 use std::net::IpAddr;
 use types::net::Cidr;

@@ -183,7 +183,7 @@ async fn round_trip(
     if !hop.target.secure() {
         let proxy = dialer.proxies.choose(false, &host, port)?;
         headers.entry(header::CONNECTION).or_insert(HeaderValue::from_static("close"));
-        // Proxies expect the absolute form, servers the origin form.
+        // Send the full URL as the request target to a proxy, and only the path and query to an origin server.
         let target = if proxy.is_some() { hop.target.absolute() } else { hop.target.path() };
         *request.uri_mut() = uri(target)?;
         let stream = match proxy {

@@ -153,7 +153,7 @@ impl Dialer {
         Self { proxies: Proxies::default(), confinement, resolver: &CONFINED, ..Self::new(environment, None) }
     }
 
-    /// Resolves names within the limits of `resolver`.
+    /// Makes the dialer look up host names through `resolver`, subject to that resolver's concurrency limits.
     #[must_use]
     pub fn with_resolver(self, resolver: &'static Resolver) -> Self {
         Self { resolver, ..self }
@@ -259,7 +259,7 @@ pub fn host_port<'a>(network: &'static str, target: &'a str) -> Result<(&'a str,
     Ok((if host.is_empty() { "localhost" } else { host }, port))
 }
 
-/// Connects to the first address of a host that accepts.
+/// Resolves `host`, and connects to the first of its addresses that accepts a TCP connection.
 ///
 /// # Errors
 /// The name does not resolve, or no address accepts the connection.

@@ -11,7 +11,7 @@ pub struct Environment {
     docker_host: Option<String>,
 }
 
-/// A PEM text that should list CAs contains no certificate.
+/// The error for a PEM bundle of CAs that contains no certificate.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the CA bundle holds no PEM certificate")]
 pub struct NoCertificate;

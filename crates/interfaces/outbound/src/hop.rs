@@ -17,11 +17,11 @@ pub(crate) struct Hop {
     pub(crate) body: Bytes,
     /// All headers except `Host`.
     pub(crate) headers: HeaderMap,
-    /// Overrides the target's `Host`.
+    /// An explicit `Host` header, sent instead of the host in the target URL.
     host: Option<HeaderValue>,
     /// The URL for error messages.
     redacted_url: String,
-    /// The original target, for which the credentials are meant.
+    /// The URL of the first request in the redirect chain, for which the credentials were given.
     first: Target,
 }
 

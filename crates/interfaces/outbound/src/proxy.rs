@@ -13,7 +13,7 @@ pub(crate) struct Proxy {
     pub(crate) authorization: Option<HeaderValue>,
 }
 
-/// The value of a proxy variable: a proxy, unset, or invalid.
+/// A parsed proxy environment variable: `Ok(None)` if it is unset, and `Err` if it is invalid.
 type Setting = Result<Option<Arc<Proxy>>, String>;
 
 #[derive(Clone, Debug)]
@@ -108,7 +108,7 @@ fn exception(entry: &str) -> Option<Exception> {
         return Some(Exception::Address(address, None));
     }
     let (host, port) = match entry.rsplit_once(':') {
-        // An invalid entry matches nothing.
+        // A `NO_PROXY` entry with an invalid port is ignored.
         Some((host, port)) => (host, Some(port.parse().ok()?)),
         None => (entry, None),
     };

@@ -10,7 +10,7 @@ use rustls_pki_types::ServerName;
 use std::{net::Ipv4Addr, sync::Arc};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-/// CAs and client certificate: the agent's if given, otherwise the host's CAs and no certificate.
+/// The TLS client settings: the agent's CAs and certificate if given, otherwise the host's CAs and no client certificate.
 pub(crate) struct TlsSettings {
     agent_tls: Option<Arc<Tls>>,
     host: HostAuthorities,
@@ -32,7 +32,7 @@ impl TlsSettings {
         let mut config = self.client(options.skip_verify).await?;
         config.alpn_protocols = protocols.iter().map(|p| p.to_vec()).collect();
         let name = if options.server_name.is_empty() { host } else { options.server_name.as_str() };
-        // The zone of an IPv6 address is not part of its name.
+        // Strip an IPv6 zone such as `%eth0`, which is not part of the TLS server name.
         let name = match ServerName::try_from(name.split('%').next().unwrap_or(name).to_owned()) {
             Ok(name) => name,
             // With verification off, replace an invalid server name with a placeholder IP address, for which no SNI is sent.

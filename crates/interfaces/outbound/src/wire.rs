@@ -37,7 +37,7 @@ struct Tasks(Arc<Mutex<JoinSet<()>>>);
 
 impl Tasks {
     fn drive(&self, connection: impl Future<Output = hyper::Result<()>> + Send + 'static) {
-        // Connection errors surface through the response.
+        // Discard the connection task's result, because the caller sees any error through the response.
         self.0.lock().spawn(async move { drop(connection.await) });
     }
 }
@@ -62,7 +62,7 @@ pub async fn send(stream: Stream, request: Request<Full<Bytes>>) -> Result<Respo
         .ignore_invalid_headers_in_responses(true);
     let io = TokioIo::new(WriteFirst { inner: stream, has_written: false, reader: None });
     let (mut sender, connection) = builder.handshake(io).await.map_err(SendError)?;
-    // `CONNECT` needs upgrades.
+    // Enable hyper's upgrade support, which `CONNECT` tunnels require.
     tasks.drive(connection.with_upgrades());
     let mut response = sender.send_request(request).await.map_err(SendError)?;
     response.extensions_mut().insert(tasks.0);

@@ -9,7 +9,7 @@ pub const MANAGED_BY: &str = "connect-inject-managed-by";
 /// The value of [`MANAGED_BY`], and of the `managed-by` metadata of registered instances.
 pub const MANAGER: &str = "consul-k8s-endpoints-controller";
 
-/// The full key for `name`.
+/// Returns the full annotation or label key: `name` prefixed with `consul.hashicorp.com/`.
 pub fn key(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
@@ -36,7 +36,7 @@ impl Invalid {
 pub struct Annotations<'a>(pub Option<&'a BTreeMap<String, String>>);
 
 impl<'a> Annotations<'a> {
-    /// The value without surrounding whitespace. An empty value counts as absent.
+    /// Returns the trimmed value of the key `name`. An empty value counts as absent.
     pub fn text(self, name: &str) -> Option<&'a str> {
         self.0?.get(&key(name)).map(|value| value.trim()).filter(|value| !value.is_empty())
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 /// The plugin's type in a network configuration, and the name of its binary.
 pub const PLUGIN: &str = "praetor-cni";
-/// The agent's abstract Unix socket in a pod, for the init container.
+/// The abstract Unix socket on which the CNI node agent listens inside a pod, and to which the init container connects.
 pub const POD_SOCKET: &str = "praetor-cni/redirect";
 /// The agent's abstract Unix socket on the node, for the plugin. The agent closes each connection once it is listening in all pods.
 pub const NODE_SOCKET: &str = "praetor-cni/scan";
@@ -23,17 +23,17 @@ pub const CHECK_SOCKET: &str = "praetor-cni/check";
 /// The maximum size of a request or reply.
 pub const MESSAGE_BYTES_MAX: u64 = 256 * 1024;
 
-/// The result of installing rules. The agent replies with this or with an error message, as a JSON `Result`.
+/// The result of installing a pod's traffic redirection rules. The CNI node agent sends it, or an error, as a JSON `Result`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
-    /// The rules are in place.
+    /// The pod's redirection rules are in place.
     Installed {
         /// A warning about the rules, for the pod's owner.
         warning: Option<String>,
     },
     /// The pod already had rules. Installed rules are never replaced.
     Unchanged,
-    /// The pod has no rules, and the request had none.
+    /// The pod has no redirection rules, and the request contained none to install.
     Absent,
 }

@@ -20,7 +20,7 @@ pub enum Crd {
 }
 
 impl Crd {
-    /// Reads the metadata of a CRD, if there is one.
+    /// Derives a CRD's state from its metadata. Pass `None` if the CRD does not exist.
     pub fn of(metadata: Option<&ObjectMeta>) -> Self {
         let Some(metadata) = metadata.filter(|metadata| metadata.deletion_timestamp.is_none()) else {
             return Self::Removed;

@@ -1,4 +1,4 @@
-//! Explains the state of a release, and why a pod is not in the mesh.
+//! Diagnoses the state of a Helm release, and explains why a pod is not in the mesh.
 
 pub mod audit;
 pub mod disks;

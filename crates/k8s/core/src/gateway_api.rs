@@ -66,9 +66,9 @@ use std::{collections::BTreeSet, net::IpAddr};
 /// The writes of one reconciliation.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// Objects and config entries, in the order in which to write them.
+    /// The writes to Kubernetes objects and config entries, in the order in which to apply them.
     pub changes: Vec<Change>,
-    /// A merge patch for each `status` that is out of date. It describes the snapshot, before the changes.
+    /// A merge patch for each outdated `status`. The patches reflect the observed state, before `changes` are applied.
     pub statuses: Vec<(Key, Value)>,
     /// The kinds whose CRD state is needed to decide on a deferred change. Add the CRDs to the snapshot and plan again.
     pub unread_crds: BTreeSet<Kind>,
@@ -82,7 +82,7 @@ pub struct Plan {
     pub watched_endpoints: WatchedEndpoints,
 }
 
-/// Plans the writes for a complete snapshot. `now` is the RFC 3339 time for conditions that change.
+/// Plans the writes that reconcile the observed state in `snapshot`. `now` is the RFC 3339 time for conditions that change.
 pub fn plan(release: &Release, snapshot: &Snapshot, now: &str) -> Plan {
     let (plan, misordered) = plan_with(release, snapshot, now, BTreeSet::new());
     if misordered.is_empty() { plan } else { plan_with(release, snapshot, now, misordered).0 }

@@ -1,4 +1,4 @@
-//! The Windows ACL of private files. It is set at creation, because a handle that another user opened earlier would keep its access.
+//! The Windows ACL of private files. It is set at creation, because a handle opened before an ACL is set keeps its access.
 #![expect(unsafe_code, reason = "the standard library takes no security descriptor")]
 
 use std::{
@@ -30,7 +30,7 @@ use windows_sys::Win32::{
 };
 
 pub(super) const SHARE_ALL: u32 = FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE;
-/// A longer path needs the prefix `\\?\`.
+/// Length of the longest path that Windows accepts without the prefix `\\?\`.
 const SHORT_PATH_MAX: usize = 247;
 
 pub(super) fn check(succeeded: i32) -> io::Result<()> {

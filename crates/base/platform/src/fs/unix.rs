@@ -32,7 +32,7 @@ pub fn create_dirs(path: &Path, mode: u32) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(mode).create(path)
 }
 
-/// Creates a directory that other users cannot write to, unless it exists.
+/// Creates the data directory if it is missing, without write access for other users.
 pub fn create_data_dir(path: &Path) -> io::Result<()> {
     create_dirs(path, 0o755)
 }

@@ -99,7 +99,7 @@ fn check_owner(path: &Path) -> io::Result<()> {
     )))
 }
 
-/// Restricts access if the mode is private, and the file does not have an ACL of its own yet.
+/// Gives the file a private ACL if `mode` excludes group and others, unless the file already has an ACL of its own.
 pub fn set_mode(path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
     if is_private(mode) { acl::protect(path.as_ref()) } else { Ok(()) }
 }
@@ -190,11 +190,11 @@ pub fn space(path: &Path) -> io::Result<Space> {
 
 /// Reads and writes at an offset. Unlike on Unix, these calls move the file's cursor.
 pub trait FileExt {
-    /// Reads once.
+    /// Performs one read at `offset`, and returns the number of bytes read.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Fills the buffer.
+    /// Reads from `offset` until the buffer is full.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Writes all bytes.
+    /// Writes all of `bytes` at `offset`.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 }
 

@@ -17,7 +17,7 @@ pub struct Address {
     pub has_default_route: bool,
 }
 
-/// All addresses; none if they cannot be read.
+/// Lists the addresses of all network interfaces. The list is empty if they cannot be read.
 pub fn addresses() -> Vec<Address> {
     let mut all = list();
     let default = cfg_select! {
@@ -31,7 +31,7 @@ pub fn addresses() -> Vec<Address> {
     all
 }
 
-/// Connecting a UDP socket looks up the route, and sends nothing.
+/// Finds the interface that routes to `ip` by connecting a UDP socket, which sends no packet.
 #[cfg(any(test, not(target_os = "linux")))]
 fn interface_towards(ip: IpAddr, all: &[Address]) -> Option<String> {
     use socket2::{Domain, Socket, Type};

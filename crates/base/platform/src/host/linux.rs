@@ -1,4 +1,4 @@
-//! Reads `/proc` and `/sys`.
+//! Host and process information on Linux, read from `/proc` and `/sys`.
 
 use super::{Cpu, Memory, Thread, Ticks, Usage};
 use std::{
@@ -82,7 +82,7 @@ pub fn cpus() -> io::Result<Vec<Cpu>> {
     Ok(tables.split("\n\n").filter_map(cpu).collect())
 }
 
-/// The times of each processor, by names such as `cpu0`.
+/// Returns the CPU time counters of each processor, keyed by names such as `cpu0`.
 pub fn cpu_ticks() -> io::Result<BTreeMap<String, Ticks>> {
     Ok(read_to_string("/proc/stat")?.lines().filter_map(parse_ticks).collect())
 }
@@ -134,7 +134,7 @@ pub fn open_files() -> Option<usize> {
 
 /// This process's threads.
 pub fn threads() -> io::Result<Vec<Thread>> {
-    // A thread may exit meanwhile.
+    // Ignore read errors, because a thread may exit after it is listed.
     let stats =
         read_dir("/proc/self/task")?.flatten().flat_map(|entry| read_to_string(entry.path().join("stat")));
     Ok(stats.filter_map(|stat| parse_thread(&stat)).collect())

@@ -21,7 +21,7 @@ pub fn kernel_version() -> String {
     System::kernel_version().unwrap_or_default()
 }
 
-/// The same as [`hardware_id`].
+/// Returns the machine ID, which on this platform is the same as [`hardware_id`].
 pub fn machine_id() -> Option<String> {
     hardware_id()
 }
@@ -61,7 +61,7 @@ pub fn cpus() -> io::Result<Vec<Cpu>> {
     Ok(cpus.collect())
 }
 
-/// The times of each processor, by names such as `cpu0`. Fails on macOS.
+/// Returns the CPU time counters of each processor, keyed by names such as `cpu0`. Fails on macOS.
 pub fn cpu_ticks() -> io::Result<BTreeMap<String, Ticks>> {
     cfg_select! {
         windows => { super::windows::cpu_ticks() }

@@ -22,12 +22,12 @@ fn v4_default(table: &str) -> Option<String> {
     routes.min_by_key(|(metric, _)| *metric).map(|(_, name)| name.to_owned())
 }
 
-/// `destination length source length gateway metric references use flags interface`, numbers in hexadecimal.
+/// Finds the default IPv6 route's interface. Columns (hex): `dest len source len gateway metric refs use flags interface`.
 fn v6_default(table: &str) -> Option<String> {
     let routes = table.lines().filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         match fields.as_slice() {
-            // The entry of the loopback interface stands for "no route".
+            // Skip a default route through the loopback interface, which stands for "no route".
             [zero, "00", _, _, _, metric, .., name] if zero.bytes().all(|b| b == b'0') && *name != "lo" => {
                 Some((u32::from_str_radix(metric, 16).ok()?, *name))
             }

@@ -8,7 +8,7 @@ async fn start(line: &str) -> (Group, Output) {
     Group::spawn_captured(command).await.unwrap()
 }
 
-/// Returns once no process has the pipe open.
+/// Reads the remaining output until EOF, that is, until no process has the pipe open.
 async fn rest(mut output: Output) -> String {
     let mut text = String::new();
     tokio::time::timeout(Duration::from_secs(60), output.read_to_string(&mut text)).await.unwrap().unwrap();
@@ -56,6 +56,6 @@ async fn the_path_of_a_script_is_not_split_or_expanded() {
 fn output_is_utf_8_even_if_truncated() {
     assert_eq!(decode_output("größe".as_bytes()), "größe");
     assert_eq!(decode_output(&"größe".as_bytes()[3..]), "\u{fffd}ße");
-    // Code pages 437 and 850 agree on this letter.
+    // Byte 0x9a is `Ü` in both common OEM code pages, 437 and 850.
     assert_eq!(decode_output(b"\x9aber"), if cfg!(windows) { "Über" } else { "\u{fffd}ber" });
 }

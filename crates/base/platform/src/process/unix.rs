@@ -25,7 +25,7 @@ pub(super) const OUT_OF_DESCRIPTORS: [i32; 2] = [libc::EMFILE, libc::ENFILE];
 /// Interval at which a terminated process group is checked for remaining members.
 const GROUP_POLL: Duration = Duration::from_millis(20);
 
-/// Runs a line with `shell`, or else with `/bin/sh`.
+/// Builds a command that runs `line` in `shell`, by default `/bin/sh`.
 pub fn in_shell(shell: Option<&OsStr>, line: &OsStr) -> Command {
     let mut command = Command::new(shell.unwrap_or("/bin/sh".as_ref()));
     command.arg("-c").arg(line);
@@ -60,7 +60,7 @@ pub fn open_files_limit() -> Option<u64> {
 
 /// Raises the soft limit on open files towards `wanted`, and returns the new limit.
 pub fn raise_open_files(wanted: u64) -> Option<u64> {
-    /// `OPEN_MAX`. macOS may refuse more, although it reports no hard limit.
+    /// The value of `OPEN_MAX`. macOS may reject a higher soft limit even when it reports no hard limit.
     const MACOS_FALLBACK: u64 = 10_240;
     let limit = sys::getrlimit(Resource::Nofile);
     let raise = |to: u64| {
@@ -82,7 +82,7 @@ pub(super) async fn pipe() -> io::Result<(Output, io::PipeWriter)> {
 #[derive(Debug)]
 pub struct Group {
     child: Child,
-    /// `None` if the program is in our process group.
+    /// The child's process group ID; `None` if the child shares our process group.
     group: Option<Pid>,
     _watchdog: Option<Watchdog>,
 }
@@ -124,12 +124,12 @@ impl Group {
         self.child.try_wait()
     }
 
-    /// Asks the group to exit.
+    /// Asks the process group to exit by sending it `signal`.
     pub fn stop(&mut self, signal: Signal) {
         self.send(signal.raw());
     }
 
-    /// Kills the group, unless the program has been waited for.
+    /// Kills the process group, unless the child has already been reaped.
     pub fn kill(&mut self) {
         self.send(sys::Signal::KILL);
     }
@@ -176,7 +176,7 @@ impl Group {
 struct Watchdog(std::process::Child);
 
 impl Watchdog {
-    /// `None` on a system without a shell.
+    /// Starts a watchdog shell for the process or process group `pid`. Returns `None` on a system without a shell.
     fn start(pid: Pid, is_group: bool) -> Option<Self> {
         let target = if is_group { -pid.as_raw_nonzero() } else { pid.as_raw_nonzero() };
         let mut command =

@@ -1,4 +1,4 @@
-//! Job objects and `cmd.exe`.
+//! Child processes on Windows, using job objects and `cmd.exe`.
 
 pub use tokio::net::windows::named_pipe::NamedPipeServer as Output;
 
@@ -22,7 +22,7 @@ pub const SCRIPT_SUFFIX: &str = ".cmd";
 
 pub(super) const OUT_OF_DESCRIPTORS: [i32; 2] = [WSAEMFILE, ERROR_TOO_MANY_OPEN_FILES.cast_signed()];
 
-/// Runs a line with `shell`, or else with `cmd`.
+/// Builds a command that runs `line` in `shell`, by default `cmd`.
 pub fn in_shell(shell: Option<&OsStr>, line: &OsStr) -> Command {
     let shell = shell.unwrap_or("cmd".as_ref());
     let mut command = Command::new(shell);
@@ -30,7 +30,7 @@ pub fn in_shell(shell: Option<&OsStr>, line: &OsStr) -> Command {
         // `cmd` strips the outer quotes and does not understand the usual argument escaping. `/D` skips AutoRun commands.
         command.args(["/D", "/C"]).raw_arg(["\"".as_ref(), line, "\"".as_ref()].join(OsStr::new("")));
     } else {
-        // PowerShell and Bash.
+        // Other shells, such as PowerShell and Bash, take the command line after `-c`.
         command.arg("-c").arg(line);
     }
     command
@@ -63,7 +63,7 @@ fn from_oem(bytes: &[u8]) -> Option<String> {
     (written > 0).then(|| String::from_utf16_lossy(&wide[..written as usize]))
 }
 
-/// Fails, because a process cannot be replaced.
+/// Always fails, because Windows cannot replace a running process with another program.
 pub fn exec(_command: &mut std::process::Command) -> io::Error {
     io::ErrorKind::Unsupported.into()
 }
@@ -78,7 +78,7 @@ pub fn open_files_limit() -> Option<u64> {
     None
 }
 
-/// There is no limit to raise.
+/// Does nothing, because Windows has no limit on open files to raise.
 pub fn raise_open_files(_wanted: u64) -> Option<u64> {
     None
 }
@@ -136,7 +136,7 @@ impl Group {
         self.kill();
     }
 
-    /// Kills the group, unless the program has been waited for.
+    /// Kills the child's job object, unless the child has already been reaped.
     pub fn kill(&mut self) {
         if self.id().is_some() {
             let _exited = self.0.start_kill();

@@ -14,7 +14,7 @@ pub fn report_started() {}
 /// Does nothing: the service manager reads stdout and stderr.
 pub fn log_event(_severity: Severity, _text: &str) {}
 
-/// Fails, because this is not Windows.
+/// Always fails, because a service's state can be queried only on Windows.
 pub fn state(_name: &str) -> io::Result<State> {
     Err(crate::Feature::OsServiceChecks.missing())
 }

@@ -71,7 +71,7 @@ fn looks_like_service() -> bool {
 }
 
 fn on_large_stack(main: fn() -> i32) -> i32 {
-    /// The status of a Rust program that panics.
+    /// The exit code of a Rust program that panics.
     const PANICKED: i32 = 101;
     let thread = thread::Builder::new().name("main".into()).stack_size(STACK_BYTES).spawn(main);
     thread.map_or_else(|_| main(), |thread| thread.join().unwrap_or(PANICKED))
@@ -184,12 +184,12 @@ fn os_error(error: windows_service::Error) -> io::Error {
     if let windows_service::Error::Winapi(cause) = error { cause } else { io::Error::other(error) }
 }
 
-/// Windows has no journald.
+/// Always returns `false`, because Windows has no journald.
 pub fn is_journal(_stream: impl io::Write) -> bool {
     false
 }
 
-/// Windows has no systemd.
+/// Always returns `None`: the timestamp is for systemd, which Windows does not have.
 pub fn monotonic_usec() -> Option<u64> {
     None
 }

@@ -29,7 +29,7 @@ pub(super) fn is_ignored(signal: Signal) -> bool {
     }
 }
 
-/// Receives signals. They no longer end the process, even after this is dropped.
+/// A listener for signals. Once registered, a signal no longer ends the process, even after the listener is dropped.
 pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {

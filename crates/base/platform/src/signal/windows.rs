@@ -1,4 +1,4 @@
-//! Console events and service controls.
+//! Maps Windows console events and service controls to signals.
 
 use super::Signal;
 use crate::service::windows::{RELOAD, STOP, is_service};

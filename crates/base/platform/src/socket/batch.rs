@@ -10,7 +10,7 @@ pub use linux::*;
 #[cfg(not(target_os = "linux"))]
 pub use portable::*;
 
-/// Datagrams per call.
+/// Maximum number of datagrams in one batched receive or send.
 pub const BATCH: usize = 32;
-/// A longer datagram is truncated, or dropped on Windows.
+/// The receive buffer size per datagram. A longer datagram is truncated, or dropped on Windows.
 const PACKET_BYTES_MAX: usize = 4096;

@@ -14,7 +14,7 @@ use super::AsSocket;
 use socket2::{SockRef, TcpKeepalive};
 use std::{io, time::Duration};
 
-/// Gives up after 50 s of silence, and survives an outage of less than 30 s.
+/// TCP keepalive timing that drops a connection after 50 s of silence, and tolerates outages shorter than 30 s.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5));
 const PROBES: u32 = 7;

@@ -11,7 +11,7 @@ pub struct Pipe {
 }
 
 impl Pipe {
-    /// A pipe for up to `bytes`.
+    /// Creates a pipe for `splice`, with a capacity of up to `bytes`.
     pub fn new(bytes: usize) -> io::Result<Self> {
         cfg_select! {
             target_os = "linux" => {

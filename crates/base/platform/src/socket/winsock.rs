@@ -11,7 +11,7 @@ fn check(status: i32) -> io::Result<()> {
     if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Without this, another process can bind the same port and take its traffic.
+/// Sets `SO_EXCLUSIVEADDRUSE`, so that no other process can bind the same port and take its traffic.
 pub(super) fn set_exclusive(socket: &Socket) -> io::Result<()> {
     let on = 1_i32;
     // SAFETY: the value has four bytes.
@@ -26,7 +26,7 @@ pub(super) fn set_exclusive(socket: &Socket) -> io::Result<()> {
     })
 }
 
-/// Without this, each datagram to a closed port makes a later receive fail.
+/// Turns off `SIO_UDP_CONNRESET`. Otherwise each datagram sent to a closed port makes a later receive fail.
 pub(super) fn ignore_unreachable(socket: &Socket) -> io::Result<()> {
     let off = 0_i32;
     // SAFETY: the value has four bytes, and the request is synchronous and has no output.

@@ -56,7 +56,7 @@ pub enum OnceError {
     Repeated(#[from] Repeated),
 }
 
-/// Keys and values up to the end of the text or of the block.
+/// Parses keys and values up to the end of the enclosing block or, at the top level, of the text.
 fn body(c: &mut Cursor<'_>, top: bool, depth: usize) -> Result<Data, SyntaxError> {
     if depth > DEPTH_MAX {
         return Err(c.error("nested too deeply"));
@@ -134,7 +134,7 @@ fn item(c: &mut Cursor<'_>, top: bool, depth: usize) -> Result<Option<Member>, S
     }
 }
 
-/// Labels become keys of nested blocks, innermost last.
+/// Wraps `value` in one nested block per HCL label. The last of `keys` is the innermost.
 fn nest(keys: Vec<(String, u32)>, value: Node) -> Option<Member> {
     let mut keys = keys.into_iter().rev();
     let (key, line) = keys.next()?;
@@ -206,7 +206,7 @@ fn list(c: &mut Cursor<'_>, depth: usize) -> Result<Data, SyntaxError> {
     }
 }
 
-/// Collects keys, joining repeated blocks.
+/// Builds an HCL object, collecting repeated blocks of the same name into a list.
 #[derive(Default)]
 struct ObjectBuilder {
     members: Vec<Member>,

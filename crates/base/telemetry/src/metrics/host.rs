@@ -25,7 +25,7 @@ pub struct HostMetrics {
 }
 
 impl HostMetrics {
-    /// Gauges of this machine and of the disk that `disk` is on.
+    /// Creates the host gauges. Disk usage is reported for the file system that holds the path `disk`.
     pub fn new(metrics: &Metrics, disk: PathBuf) -> Self {
         Self { metrics: metrics.clone(), disk, seen: BTreeMap::new() }
     }

@@ -22,7 +22,7 @@ pub enum On {
     Clients,
 }
 
-/// One metric.
+/// The description of one metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Described {
     /// Name without prefix and host name.

@@ -54,7 +54,7 @@ impl Dialect {
         }
     }
 
-    /// Writes the lines of a series.
+    /// Appends the statsd lines for one metric event to `out`.
     pub fn write(&self, event: &Event<'_>, out: &mut Packets) {
         let (name, end) = self.frame(event);
         match &event.figure {

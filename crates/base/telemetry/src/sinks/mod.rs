@@ -45,13 +45,13 @@ impl fmt::Display for Target {
 /// The sinks configured in `telemetry {}`. An empty address disables a sink.
 #[derive(Clone, Default, Debug)]
 pub struct SinkConfig {
-    /// `statsd_address`.
+    /// The address of a statsd server (`statsd_address`).
     pub statsd: String,
-    /// `statsite_address`.
+    /// The address of a statsite server (`statsite_address`).
     pub statsite: String,
-    /// `dogstatsd_addr`.
+    /// The address of a DogStatsD agent (`dogstatsd_addr`).
     pub dogstatsd: String,
-    /// `dogstatsd_tags`.
+    /// Tags added to every DogStatsD metric (`dogstatsd_tags`).
     pub dogstatsd_tags: Vec<String>,
 }
 

@@ -104,7 +104,7 @@ impl Template {
     pub fn text(&self) -> &'static str {
         self.rules
     }
-    /// JSON schema of its variables, `""` if it has none.
+    /// Returns the JSON schema of the template's variables, or `""` if it has none.
     pub fn schema(&self) -> &'static str {
         if self.has_name { SCHEMA } else { "" }
     }

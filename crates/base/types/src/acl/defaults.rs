@@ -13,14 +13,14 @@ const ROLES: &str = "RoleDefaults";
 /// The `ACLs` field of a namespace. Its links refer to the `default` namespace of the same partition.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct NamespaceDefaults {
-    /// `PolicyDefaults`.
+    /// The policies that apply to every token of the namespace (`PolicyDefaults`).
     pub policies: Vec<AclLink>,
-    /// `RoleDefaults`.
+    /// The roles that apply to every token of the namespace (`RoleDefaults`).
     pub roles: Vec<AclLink>,
 }
 
 impl NamespaceDefaults {
-    /// Parses the field. Keys are case-insensitive.
+    /// Parses the `ACLs` field of a namespace. Keys are case-insensitive.
     ///
     /// # Errors
     /// The message for the client, which names the malformed key.
@@ -45,7 +45,7 @@ impl NamespaceDefaults {
         Ok(defaults)
     }
 
-    /// Whether there are no links.
+    /// Whether the namespace has neither default policies nor default roles.
     pub fn is_empty(&self) -> bool {
         self.policies.is_empty() && self.roles.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Records that can gain fields.
+//! The encoding of extensible records, to which later releases can add fields.
 
 use super::{
     CodecError,
@@ -118,13 +118,13 @@ macro_rules! extensible {
 }
 pub(crate) use extensible;
 
-/// The fields that are encoded by position.
+/// Serializes the original ("frozen") fields of an extensible record, which are encoded by position.
 pub(crate) trait Frozen: Sized {
     fn serialize_frozen<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error>;
     fn deserialize_frozen<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
 }
 
-/// The fields that have tags.
+/// Gives access to the fields that were added to an extensible record later, which are identified by numeric tags.
 pub(crate) trait Added {
     /// The name of the type.
     fn record(&self) -> &'static str;

@@ -27,11 +27,11 @@ impl Layout {
 pub struct Critical {
     /// The format version that introduced the field.
     pub format: u8,
-    /// `Record.field`.
+    /// The field's name, in the form `Record.field`.
     pub field: &'static str,
 }
 
-/// What the tagged fields of a value require of a reader.
+/// The format support that a reader needs in order to decode a value's tagged fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Needs {
     /// The format version that introduced the value's newest field, ignoring fields that can be packed into formats 1 to 3.
@@ -45,7 +45,7 @@ pub struct Needs {
 impl Needs {
     pub(super) const NONE: Self = Self { format: FIRST, critical: None, unknown: None };
 
-    /// A critical field that a program of format `reader` does not know.
+    /// Returns the value's critical field if an agent at format version `reader` is too old to understand it.
     pub fn withheld_from(self, reader: u8) -> Option<Critical> {
         self.critical.filter(|critical| critical.format > reader)
     }
@@ -63,7 +63,7 @@ pub(super) fn current() -> Layout {
     LAYOUT.get()
 }
 
-/// Whether the current message has tagged fields.
+/// Whether the message being encoded or decoded uses the tagged layout.
 #[inline]
 pub(crate) fn is_tagged() -> bool {
     matches!(current(), Layout::Tagged { .. })
@@ -88,7 +88,7 @@ pub(super) fn take_fault() -> Option<String> {
     FAULT.take()
 }
 
-/// Restores the enclosing context, also after a panic.
+/// A drop guard that restores the enclosing codec call's `Layout` and `Needs`, even after a panic.
 struct Outer(Layout, Needs);
 
 impl Drop for Outer {

@@ -23,7 +23,7 @@ pub(super) const fn is_critical(key: u32) -> bool {
     key & 1 == 1
 }
 
-/// The declaration of an added field.
+/// Describes a field that was added to a record: its wire key and the format version that introduced it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tag {
     key: u32,
@@ -82,7 +82,7 @@ impl fmt::Debug for Unknown {
     }
 }
 
-/// Collects the items of one record.
+/// Collects the encoded tagged fields of one record.
 #[derive(Default)]
 pub(crate) struct Tags(Items);
 

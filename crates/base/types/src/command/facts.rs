@@ -12,7 +12,7 @@ use crate::{
 pub enum Writer {
     /// Any agent, on behalf of its clients.
     Agent,
-    /// A server of any datacenter.
+    /// A server of any datacenter may submit the command.
     AnyServer,
     /// A server of this datacenter, on its own behalf.
     Server,

@@ -7,7 +7,7 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The highest precedence of a source in `*/*`.
+/// The highest precedence of an intention whose destination is the wildcard `*/*`.
 pub const ALL_NAMESPACES_PRECEDENCE: i64 = 3;
 
 impl ConfigEntry {

@@ -1,4 +1,4 @@
-//! api-gateway, its routes and certificates.
+//! The config entries for API gateways, their routes and their certificates.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{
@@ -21,9 +21,9 @@ extensible! {
         pub section_name: Str,
     }
     added {
-        /// Empty for the namespace of the entry that holds the reference.
+        /// The namespace of the referenced entry; empty means the namespace of the referring entry.
         pub namespace: Str => packed(1),
-        /// Empty once validated: references do not cross partitions.
+        /// The partition of the referenced entry. Always empty after validation, because references cannot cross partitions.
         pub partition: Str => packed(2),
     }
     packed in legacy
@@ -56,7 +56,7 @@ record!(
         reason: Str = "Reason" keep,
         message: Str = "Message" keep,
         resource: ResourceReference = "Resource" keep,
-        /// RFC 3339.
+        /// When the condition last changed, in RFC 3339 format.
         last_transition_time: Str = "LastTransitionTime" keep,
     }
 );
@@ -87,7 +87,7 @@ record!(
     }
 );
 record!(
-    /// Policy of a listener.
+    /// The JWT authentication policy of an API gateway listener.
     ApiGatewayPolicy {} added {
         jwt: Option<IntentionJwt> = "JWT" consul => packed(1),
     }
@@ -117,7 +117,7 @@ record!(
         listeners: Vec<ApiGatewayListener> = "Listeners" keep,
         status: EntryStatus = "Status" keep,
     } added {
-        /// The client certificate for external services with TLS.
+        /// The client certificate that the gateway presents to TLS backends outside the mesh.
         backend_certificate: Option<ResourceReference> = "BackendCertificate" | "backend_certificate" praetor
             => optional(1, format = 4),
     }
@@ -213,7 +213,7 @@ record!(
     }
 );
 record!(
-    /// Conditions of a rule.
+    /// The conditions that a request must meet to match an `http-route` rule.
     HttpMatch {
         headers: Vec<HttpNamedMatch> = "Headers" keep,
         method: Str = "Method" keep,
@@ -244,7 +244,7 @@ record!(
     }
 );
 record!(
-    /// A service outside the mesh. Within its route, it hides a mesh service of the same name.
+    /// A backend outside the mesh. Within its route, it shadows any mesh service of the same name.
     ExternalService {
         name: Str = "Name" keep,
         /// `HOST:PORT` of each instance.
@@ -257,7 +257,7 @@ record!(
     }
 );
 record!(
-    /// One rule.
+    /// A rule of an `http-route` entry: its matches, filters and backend services.
     HttpRule {
         filters: HttpFilters = "Filters" keep,
         response_filters: HttpResponseFilters = "ResponseFilters" keep,

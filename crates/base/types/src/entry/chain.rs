@@ -1,4 +1,4 @@
-//! service-router, service-splitter, service-resolver.
+//! The discovery chain config entries: `service-router`, `service-splitter` and `service-resolver`.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{
@@ -71,7 +71,7 @@ record!(
     }
 );
 record!(
-    /// One route.
+    /// A route of a `service-router`: its match conditions and its destination.
     Route {
         matches: Option<RouteMatch> = "Match" omit,
         destination: Option<RouteDestination> = "Destination" omit,
@@ -82,7 +82,7 @@ record!(
     ServiceRouter {
         routes: Vec<Route> = "Routes" keep,
     } added {
-        /// The status for requests that match no route; 0 sends them to the service.
+        /// The HTTP status returned for requests that match no route; 0 forwards them to the router's own service.
         unmatched: u32 = "Unmatched" praetor => packed(1),
     }
 );
@@ -117,7 +117,7 @@ record!(
     }
 );
 record!(
-    /// Another service to use instead.
+    /// A `service-resolver` redirect, which resolves another service in place of the requested one.
     Redirect {
         service: Str = "Service" omit,
         service_subset: Str = "ServiceSubset" | "service_subset" omit,
@@ -165,7 +165,7 @@ record!(
     }
 );
 record!(
-    /// The cookie that is hashed.
+    /// Settings of the cookie used for hash-based load balancing.
     CookieConfig {
         session: bool = "Session" omit,
         ttl: Nanos = "TTL" omit,

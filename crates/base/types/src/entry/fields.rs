@@ -97,7 +97,7 @@ macro_rules! fields {
 }
 pub(super) use fields;
 
-/// An [extensible](crate::codec::extensible) record and the names of its fields in one list.
+/// Declares an [extensible](crate::codec::extensible) record together with the API names of its fields.
 macro_rules! record {
     ($(#[$doc:meta])* $record:ident {
         $($(#[$field_doc:meta])* $field:ident: $ty:ty = $name:literal $(| $alias:literal)* $style:ident,)*

@@ -1,4 +1,4 @@
-//! ingress-gateway, terminating-gateway, exported-services, sameness-group.
+//! The `ingress-gateway`, `terminating-gateway`, `exported-services` and `sameness-group` config entries.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{HeaderModifiers, PassiveHealthCheck, ServiceRef, fields::record};

@@ -1,4 +1,4 @@
-//! service-intentions.
+//! The `service-intentions` config entry.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::fields::{fields, record};
@@ -19,7 +19,7 @@ record!(
     }
 );
 record!(
-    /// An accepted issuer.
+    /// A JWT provider that an intention accepts, with the claims to verify.
     IntentionJwtProvider {
         name: Str = "Name" omit,
         verify_claims: Vec<ClaimVerification> = "VerifyClaims" | "verify_claims" omit,
@@ -58,11 +58,11 @@ record!(
 record!(
     /// Match conditions that Consul lacks. All conditions that are set must match. A list matches if any item matches.
     IntentionConditions {} added {
-        /// Addresses or CIDR blocks of the connection's peer.
+        /// The source IP addresses or CIDR blocks to match.
         ips: Vec<Str> = "IPs" praetor => packed(1),
         /// Addresses or CIDR blocks of the client in `X-Forwarded-For`.
         remote_ips: Vec<Str> = "RemoteIPs" | "remote_ips" praetor => packed(2),
-        /// Ports of the application.
+        /// The ports of the destination application to match.
         ports: Vec<u32> = "Ports" praetor => packed(3),
         /// Host names, matched case-insensitively. A name may start or end with `*`.
         hosts: Vec<Str> = "Hosts" praetor => packed(4),
@@ -71,7 +71,7 @@ record!(
     }
 );
 record!(
-    /// Requests that a permission does not match.
+    /// An exception to an intention permission: requests that meet these conditions do not match the permission.
     IntentionExclusion {
         conditions: IntentionConditions = "" flat,
         http: Option<IntentionHttp> = "HTTP" omit,

@@ -1,4 +1,4 @@
-//! jwt-provider.
+//! The `jwt-provider` config entry.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{Nanos, fields::record};
@@ -76,7 +76,7 @@ record!(
     }
 );
 record!(
-    /// A token in a header.
+    /// The request header from which a JWT is read.
     JwtHeader {
         name: Str = "Name" omit,
         value_prefix: Str = "ValuePrefix" | "value_prefix" omit,
@@ -90,7 +90,7 @@ record!(
     }
 );
 record!(
-    /// Where a token is found.
+    /// Where in a request to look for the JWT.
     JwtLocation {
         header: Option<JwtHeader> = "Header" omit,
         query_param: Option<JwtNamed> = "QueryParam" | "query_param" omit,
@@ -128,7 +128,7 @@ record!(
         clock_skew_seconds: i64 = "ClockSkewSeconds" | "clock_skew_seconds" omit,
         cache_config: Option<JwtCache> = "CacheConfig" | "cache_config" omit,
     } added {
-        /// An invalid token gets 401, instead of counting as absent.
+        /// Whether a request with an invalid JWT is rejected with 401, instead of being treated as having no JWT.
         reject: bool = "Reject" praetor => packed(1),
         claims_to_headers: Vec<ClaimToHeader> = "ClaimsToHeaders" | "claims_to_headers" praetor => packed(2),
     }

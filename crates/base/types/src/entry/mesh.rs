@@ -5,13 +5,13 @@ use super::fields::record;
 use crate::names::Str;
 
 record!(
-    /// Transparent proxies of the mesh.
+    /// Mesh-wide settings for transparent proxies.
     MeshTransparentProxy {
         mesh_destinations_only: bool = "MeshDestinationsOnly" | "mesh_destinations_only" keep,
     }
 );
 record!(
-    /// TLS in one direction.
+    /// Mesh-wide TLS settings for either incoming or outgoing connections.
     MeshDirectionTls {
         min_version: Str = "TLSMinVersion" | "tls_min_version" omit,
         max_version: Str = "TLSMaxVersion" | "tls_max_version" omit,
@@ -19,7 +19,7 @@ record!(
     }
 );
 record!(
-    /// TLS in the mesh.
+    /// Mesh-wide TLS settings.
     MeshTls {
         incoming: Option<MeshDirectionTls> = "Incoming" omit,
         outgoing: Option<MeshDirectionTls> = "Outgoing" omit,
@@ -45,7 +45,7 @@ record!(
     }
 );
 record!(
-    /// HTTP in the mesh.
+    /// Mesh-wide HTTP settings.
     MeshHttp {
         sanitize_x_forwarded_client_cert: bool
             = "SanitizeXForwardedClientCert" | "sanitize_x_forwarded_client_cert" keep,

@@ -39,7 +39,7 @@ macro_rules! areas {
             }
         );
 
-        /// A part of the API that can have its own rates.
+        /// A group of API endpoints that can have its own rate limits.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum RequestArea { $(#[doc = concat!("The block `", $name, "`.")] $area),* }
 

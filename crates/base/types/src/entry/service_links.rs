@@ -1,4 +1,4 @@
-//! The services that an entry sends traffic to.
+//! Enumerates the services to which a config entry sends traffic.
 
 use super::{
     ConfigEntry, EntryBody, ExternalService, Failover, FailoverTarget, Redirect, RouteDestination,
@@ -28,15 +28,15 @@ pub struct ServiceLink<'a> {
 pub enum LinkField<'a> {
     /// The destination of a route. A route without a destination leads to the router's own service.
     Route { route: usize, destination: Option<&'a RouteDestination> },
-    /// A split of a route.
+    /// A weighted split in the destination of a `service-router` route.
     RouteSplit { route: usize, index: usize, split: &'a Split },
-    /// A mirror of a route.
+    /// A request mirror in a `service-router` route.
     RouteMirror { route: usize, index: usize },
-    /// A split of a splitter.
+    /// A weighted split in a `service-splitter` entry.
     Split { index: usize, split: &'a Split },
     /// The redirect of a resolver.
     Redirect(&'a Redirect),
-    /// A failover of a resolver, without its targets.
+    /// A `service-resolver` failover block itself, as opposed to an item of its `Targets`.
     Failover { key: &'a str, failover: &'a Failover },
     /// A target of a failover.
     FailoverTarget { key: &'a str, index: usize, target: &'a FailoverTarget },

@@ -23,9 +23,9 @@ pub enum Shape {
     Free,
     /// A value or `null`.
     Optional(Box<Self>),
-    /// A list. An empty one is shown as `null`.
+    /// A list. API responses encode an empty list as `null`.
     List(Box<Self>),
-    /// An object with any keys. An empty one is shown as `null`.
+    /// An object with arbitrary keys. API responses encode an empty one as `null`.
     Map(Box<Self>),
     /// An object with fixed keys, and the name of its Rust type.
     Record(&'static str, Vec<Field>),

@@ -164,10 +164,10 @@ record!(
     OutlierDetection {
         disabled: bool = "Disabled" | "Off" omit,
         interval: Span = "Interval" omit,
-        /// Consecutive 5xx responses or failed connections; 0 turns this rule off.
+        /// The number of consecutive 5xx responses or failed connections that ejects an instance; 0 disables this rule.
         max_failures: Option<u32> = "MaxFailures" | "max_failures" omit,
         consecutive_gateway_errors: u32 = "ConsecutiveGatewayErrors" | "consecutive_gateway_errors" omit,
-        /// Counts connection failures separately from responses.
+        /// The number of consecutive connection failures that ejects an instance. If set, they are counted apart from 5xx responses.
         consecutive_local_failures: u32 = "ConsecutiveLocalFailures" | "consecutive_local_failures" omit,
         base_ejection_time: Span = "BaseEjectionTime" | "base_ejection_time" omit,
         max_ejection_percent: Option<u32> = "MaxEjectionPercent" | "max_ejection_percent" omit,
@@ -184,7 +184,7 @@ record!(
     }
 );
 record!(
-    /// Concurrent retries as a share of the active requests.
+    /// A limit on concurrent retries, as a percentage of the active requests.
     RetryBudget {
         percent: Option<Decimal> = "Percent" omit,
         min_concurrency: Option<u32> = "MinConcurrency" | "min_concurrency" omit,
@@ -214,7 +214,7 @@ record!(
     /// Shares of traffic by locality. A locality is `REGION/ZONE`, where either part may be `*`.
     LocalityDistribution {
         from: Str = "From" omit,
-        /// Percentages, which add up to 100.
+        /// The percentage of traffic for each destination locality. The values add up to 100.
         to: BTreeMap<Str, u32> = "To" omit,
     }
 );

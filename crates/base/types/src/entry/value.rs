@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// Signed nanoseconds, shown as a number.
+/// A signed duration in nanoseconds, which the API encodes as a number.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Nanos(pub i64);
 
-/// Signed nanoseconds, shown as text (`"5s"`).
+/// A signed duration in nanoseconds, which the API encodes as text (`"5s"`).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Span(pub i64);
 
@@ -41,14 +41,14 @@ impl Decimal {
 pub enum Origin {
     /// Consul has the field too.
     Consul,
-    /// Only Praetor has it, so Consul's clients drop it.
+    /// The field exists only in Praetor, so Consul's clients drop it.
     Praetor,
 }
 
 /// An output for encoded values.
 #[allow(missing_docs, reason = "each method writes what its name says")]
 pub trait Sink {
-    /// Announces an added field that is set, and returns whether to write it.
+    /// Called for each non-default field in a record's `added` section. Returns whether the field should be written.
     fn added(&mut self, _name: &'static str, _origin: Origin) -> bool {
         true
     }
@@ -64,7 +64,7 @@ pub trait Sink {
     /// Writes the fixed-point number `v`, which has `digits` decimal places.
     fn decimal(&mut self, v: i64, digits: u32);
     fn str(&mut self, v: &str);
-    /// A duration of signed nanoseconds as text.
+    /// Writes a duration, given in signed nanoseconds, as text.
     fn span(&mut self, ns: i64);
     /// Writes a JSON document verbatim.
     fn opaque(&mut self, v: &Opaque);
@@ -73,7 +73,7 @@ pub trait Sink {
 /// Parses a duration into signed nanoseconds.
 pub type DurationReader<'a> = &'a dyn Fn(&str) -> Result<i64, String>;
 
-/// Deepest nesting that is read.
+/// Maximum nesting depth accepted when decoding a value.
 const DEPTH_MAX: usize = 32;
 
 /// The state of decoding one entry: the current path and the errors so far.
@@ -149,7 +149,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// The type of a value, for messages. The value itself may be a secret.
+/// Names a JSON value's type for error messages, which must not quote the value because it may be a secret.
 pub fn json_type(v: &Json) -> &'static str {
     match v {
         Json::Null => "null",
@@ -476,7 +476,7 @@ impl<T: Value> Value for Vec<T> {
     fn is_zero(&self) -> bool {
         self.is_empty()
     }
-    /// An empty list is `null`.
+    /// Writes the list, or `null` if it is empty.
     fn show(&self, out: &mut dyn Sink) {
         if self.is_empty() {
             return out.null();
@@ -515,7 +515,7 @@ impl<T: Value> Value for BTreeMap<Str, T> {
     fn is_zero(&self) -> bool {
         self.is_empty()
     }
-    /// An empty map is `null`.
+    /// Writes the map, or `null` if it is empty.
     fn show(&self, out: &mut dyn Sink) {
         if self.is_empty() {
             return out.null();

@@ -150,7 +150,7 @@ mod tests {
         }
     }
 
-    /// Keeps each field of `value` for which the next choice is true.
+    /// Removes fields from `value`, taking one boolean from `choices` per field: `true` keeps the field.
     fn prune(value: &mut Json, choices: &mut impl Iterator<Item = bool>) {
         if let Json::Object(fields) = value {
             fields.retain(|_, _| choices.next().unwrap_or(true));

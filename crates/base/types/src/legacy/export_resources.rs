@@ -47,7 +47,7 @@ fn is_chunk(key: &str) -> bool {
     key.strip_prefix(KEY_PREFIX).is_some_and(|number| number.parse::<u8>().is_ok())
 }
 
-/// Whether an entry holds resources.
+/// Whether a config entry has export resources embedded in its `Meta`.
 pub fn is_in(entry: &ConfigEntry) -> bool {
     entry.meta.keys().any(|key| is_chunk(key))
 }

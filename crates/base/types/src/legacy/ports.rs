@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 const TAG_PREFIX: &str = "consul-port:";
 const DEFAULT_SUFFIX: &str = ":default";
-/// Positions are padded with zeros, so that tags sort in the order of registration.
+/// The width to which a port's position is zero-padded, so that its address tags sort in registration order.
 const POSITION_DIGITS: usize = 5;
 
 /// Encodes `ports` as tagged addresses.

@@ -19,7 +19,7 @@ fn join(partition: &str, namespace: &str, name: &str) -> Option<Str> {
     (!is_plain).then(|| format!("{partition}{SEPARATOR}{namespace}{SEPARATOR}{name}").into())
 }
 
-/// Partition, namespace and name.
+/// Splits a packed reference into partition, namespace and name.
 fn split(text: &Str) -> (Str, Str, Str) {
     let mut parts = text.splitn(3, SEPARATOR);
     match (parts.next(), parts.next(), parts.next()) {

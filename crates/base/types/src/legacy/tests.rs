@@ -26,7 +26,7 @@ pub(super) fn is_unchanged_from<T: Serialize + DeserializeOwned + PartialEq + De
     }
 }
 
-/// Names that resemble the packed forms.
+/// Generates names that could be mistaken for parts of the legacy encodings.
 fn name() -> impl Strategy<Value = Str> {
     select(&["", "a", "B", "default", "*", "consul-port", "00000", "é"][..]).prop_map(Str::new)
 }

@@ -82,7 +82,7 @@ extensible! {
         pub service_name: ServiceName,
         /// Tags of the check's service, filled in by the catalog.
         pub service_tags: Vec<Str>,
-        /// `http`, `tcp`, `ttl`, …
+        /// The check's type, such as `http`, `tcp` or `ttl`.
         pub kind: Str,
         /// Interval as text.
         pub interval: Str,

@@ -34,7 +34,7 @@ pub struct FederationState {
     pub mesh_gateways: Vec<CheckServiceNode>,
     /// When the datacenter's leader wrote this state, in Unix milliseconds.
     pub updated_at_ms: u64,
-    /// Index at which the primary datacenter stored it.
+    /// The Raft index at which the primary datacenter stored this federation state.
     pub primary_modify_index: u64,
     /// Raft indexes.
     pub index: RaftIndex,

@@ -24,7 +24,7 @@ pub struct KvEntry {
     pub index: RaftIndex,
 }
 
-/// One key, or all with a prefix.
+/// Selects either a single KV key or all keys with a prefix.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct KeyRange {
     /// Partition and namespace.

@@ -22,7 +22,7 @@ extensible! {
         pub tenancy: Tenancy,
         /// Peer it was imported from.
         pub peer: PeerName,
-        /// `lan`, `wan`, `lan_ipv4`, …
+        /// Additional addresses by tag, such as `lan`, `wan` or `lan_ipv4`.
         pub tagged_addresses: Option<Map>,
         /// Metadata.
         pub meta: Option<Map>,

@@ -7,7 +7,7 @@ use std::{ops::Deref, sync::Arc};
 /// One named port.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ServicePort {
-    /// Unique within the instance, ignoring case.
+    /// The port's name, which is unique within the service instance, ignoring case.
     pub name: Str,
     /// Port number.
     pub port: i64,

@@ -120,7 +120,7 @@ extensible! {
         pub config: Option<Opaque>,
         /// Gateway mode.
         pub mesh_gateway: MeshGatewayConfig,
-        /// Derived from central configuration.
+        /// Whether the upstream comes from config entries rather than from the proxy's registration.
         pub centrally_configured: bool,
     }
     added {
@@ -142,7 +142,7 @@ extensible! {
         pub local_path_port: i64,
         /// `http` or `http2`.
         pub protocol: Str,
-        /// Derived from a check.
+        /// Whether the path was derived from a health check instead of being configured explicitly.
         pub parsed_from_check: bool,
     }
 }
@@ -151,7 +151,7 @@ extensible! {
     /// HTTP paths that the proxy exposes without mTLS.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct ExposeConfig {
-        /// Expose the paths of checks.
+        /// Whether to expose the paths of the service's health checks through the proxy.
         pub checks: bool,
         /// The paths.
         pub paths: Vec<ExposePath>,
@@ -164,7 +164,7 @@ extensible! {
     pub struct TransparentProxy {
         /// Port of the outbound listener.
         pub outbound_listener_port: i64,
-        /// May be dialled directly.
+        /// Whether transparent proxies may dial this instance's IP address directly.
         pub dialed_directly: bool,
     }
 }
@@ -173,11 +173,11 @@ extensible! {
     /// Access log settings.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct AccessLogs {
-        /// On or off.
+        /// Whether access logging is enabled.
         pub enabled: bool,
-        /// No listener logs.
+        /// Whether to turn off listener-level access logs.
         pub disable_listener_logs: bool,
-        /// `""`, `file`, `stderr`, `stdout`.
+        /// The log destination: `file`, `stderr`, `stdout`, or empty for the default.
         pub kind: Str,
         /// Log file.
         pub path: Str,
@@ -221,7 +221,7 @@ extensible! {
         pub local_service_port: i64,
         /// Socket of the application.
         pub local_service_socket_path: Str,
-        /// `""`, `direct`, `transparent`.
+        /// The proxy mode: `direct`, `transparent`, or empty for the default.
         pub mode: Str,
         /// Opaque settings.
         pub config: Option<Opaque>,
@@ -246,7 +246,7 @@ extensible! {
 /// Connect block of an instance.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ServiceConnect {
-    /// Speaks the mesh protocol itself.
+    /// Whether the service is Connect-native, handling mesh mTLS itself without a sidecar.
     pub native: bool,
 }
 
@@ -264,7 +264,7 @@ extensible! {
         pub tags: Option<Vec<Str>>,
         /// Address; `""` means the node's address.
         pub address: Str,
-        /// `lan_ipv4`, `wan`, `consul-virtual`, …; `None` when never given.
+        /// Additional addresses by tag, such as `lan_ipv4`, `wan` or `consul-virtual`; `None` if never set.
         pub tagged_addresses: Option<BTreeMap<Str, ServiceAddress>>,
         /// Metadata.
         pub meta: Option<Map>,

@@ -16,7 +16,7 @@ const SERVICES_BASE: u32 = 0xF000_0000;
 /// Ports have virtual addresses in 248.0.0.0/5: 16 bits identify the service, and the remaining bits the port.
 const PORTS_BASE: u32 = 0xF800_0000;
 const SLOT_BITS: u32 = 11;
-/// Most services whose ports can have virtual addresses.
+/// Maximum number of services whose named ports can have virtual IPs.
 pub const PORT_ADDRESS_SERVICES_MAX: u32 = 65_534;
 
 /// Whether mesh callers can select a port with this name. The name must be usable as a label of a TLS server name.
@@ -26,7 +26,7 @@ pub fn is_selectable(name: &str) -> bool {
 }
 
 impl ServiceProxy {
-    /// Validates and sets `local_ports`, and sets `local_service_port` to the default's number.
+    /// Validates and sets `local_ports`, and sets `local_service_port` to the number of the default port.
     ///
     /// # Errors
     /// The first broken rule. Nothing is changed.
@@ -68,7 +68,7 @@ impl Upstream {
     }
 }
 
-/// The ports that callers can select at any of these sidecars, by lower-case name.
+/// Returns the lower-cased names of the ports that at least one of the sidecar `instances` offers to callers.
 pub fn selectable_names(instances: &[CheckServiceNode]) -> BTreeSet<Str> {
     let ports = instances.iter().filter_map(|row| row.service.proxy.as_ref()).flat_map(|p| &*p.local_ports);
     ports.filter(|port| is_selectable(&port.name)).map(|port| fold(&port.name)).collect()

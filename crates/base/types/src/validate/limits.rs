@@ -13,9 +13,9 @@ use std::net::{IpAddr, Ipv4Addr};
 pub const NAME_LEN_MAX: usize = 1024;
 /// Longest check ID or name, in bytes. Higher than the limit for services, because the defaults embed the service's ID or name.
 pub const CHECK_NAME_LEN_MAX: usize = 2048;
-/// Most tags of a service instance.
+/// Maximum number of tags on a service instance.
 pub const TAGS_MAX: usize = 10_000;
-/// Most checks in one registration or session.
+/// Maximum number of checks in one registration or session.
 pub const REQUEST_CHECKS_MAX: usize = 4096;
 /// Maximum product of tags and checks in one registration, because each check stores its service's tags.
 pub const CHECK_TAGS_MAX: usize = 250_000;

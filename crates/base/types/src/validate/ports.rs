@@ -1,15 +1,15 @@
-//! Named ports.
+//! Validates the named ports of a service instance.
 
 use super::{Violation, limits};
 use crate::record::ServicePort;
 use std::collections::BTreeSet;
 
-/// Most named ports of a service instance.
+/// Maximum number of named ports on a service instance.
 pub const PORTS_MAX: usize = 1000;
 /// Longest port name, in bytes: one DNS label.
 pub const PORT_NAME_LEN_MAX: usize = 63;
 
-/// Returns the number of the default port.
+/// Validates a list of named ports, and returns the default port's number.
 ///
 /// # Errors
 /// The first broken rule.

@@ -59,10 +59,10 @@ fn options(fetch: &Arc<dyn Fetch>, metadata: Option<String>) -> ClientOptions {
     ClientOptions { transport: Some(transport), retry: RetryOptions::none(), ..ClientOptions::default() }
 }
 
-/// Sends the library's requests through our client, with its proxy rules, CAs and limits.
+/// An adapter that sends `azure_identity`'s requests through our HTTP client, with its proxy rules, CAs and limits.
 struct Client {
     fetch: Arc<dyn Fetch>,
-    /// Replaces [`METADATA`].
+    /// An override for [`METADATA`], the address of the instance metadata service.
     metadata: Option<String>,
 }
 
@@ -73,7 +73,7 @@ impl fmt::Debug for Client {
 }
 
 impl HttpClient for Client {
-    // The signature that `async_trait` generates.
+    // Sends one request. The signature spells out what `async_trait` would generate.
     fn execute_request<'s, 'r, 'f>(
         &'s self,
         request: &'r Request,
@@ -97,7 +97,7 @@ impl HttpClient for Client {
                 .collect(),
             body: match request.body() {
                 Body::Bytes(form) => String::from_utf8_lossy(form).into_owned(),
-                // Token requests are not streamed.
+                // This case does not occur, because token requests never have a streaming body.
                 Body::SeekableStream(_) => String::new(),
             },
             ..cloud_credentials::Request::default()

@@ -10,7 +10,7 @@ use kube::{
 use std::{path::Path, sync::Arc};
 use tokio::sync::Semaphore;
 
-/// Uses `kubeconfig`, else `KUBECONFIG` or `~/.kube/config`, else the service account.
+/// Creates a client from `kubeconfig`, else from `KUBECONFIG` or `~/.kube/config`, else from the pod's service account.
 pub(super) async fn connect(
     host: &Host,
     kubeconfig: Option<String>,

@@ -1,4 +1,4 @@
-//! The writes that make a replica equal to the primary's keys. Deletions come last, so that a moved key is never missing.
+//! Plans the writes that reconcile a replicated KV prefix with the primary. Deletions come last, so a moved key is never missing.
 
 use std::sync::Arc;
 use types::{changes::RowId, kv_replica::ReplicaWrite, record::KvEntry};
@@ -17,7 +17,7 @@ pub(super) fn from_delta(changed: &[Arc<KvEntry>], deleted: Vec<RowId>) -> Vec<R
     changed.iter().map(put).chain(deleted.into_iter().filter_map(delete)).collect()
 }
 
-/// Both listings are sorted by key.
+/// Returns the writes that turn `local` into `primary`. Both listings must be sorted by key.
 pub(super) fn from_listings(local: &[Arc<KvEntry>], primary: &[Arc<KvEntry>]) -> Vec<ReplicaWrite> {
     let find =
         |rows: &[Arc<KvEntry>], entry: &KvEntry| rows.binary_search_by(|row| row.key.cmp(&entry.key)).ok();

@@ -12,7 +12,7 @@ use types::{
 pub(crate) const HISTORY_INTERVAL: Duration = Duration::from_secs(5);
 
 impl<R> Duties<'_, R> {
-    /// Writes nothing unless a version is too old.
+    /// Removes expired versions from the KV history. Proposes a Raft write only if a version has expired.
     pub(crate) async fn expire_history(&mut self) -> Result<(), Halt> {
         let now_ms = self.clock.unix_ms();
         if let QueryResult::KvHistory(HistoryRows::Prefixes(prefixes)) =

@@ -17,7 +17,7 @@ use types::{
 };
 
 const EVENTS_MAX: usize = 256;
-/// Attempts to reconcile a node that changes concurrently. After that it is left to the next full pass.
+/// Maximum attempts to reconcile a node that is modified concurrently, before leaving it to the next full reconciliation.
 const ATTEMPTS_MAX: u32 = 4;
 
 /// Case-folded node names by partition, each with the reason for which it may be deregistered.
@@ -30,7 +30,7 @@ impl<R> Duties<'_, R> {
         first: MemberEvent,
         events: &mut mpsc::Receiver<MemberEvent>,
     ) -> Result<(), Halt> {
-        // Events are only hints; the current member list decides.
+        // Use events only to choose which nodes to reconcile; their state is taken from the current member list.
         let (mut nodes, mut received) = (Nodes::new(), 0);
         let mut next = Some(first);
         while let Some(event) = next.take() {
@@ -95,7 +95,7 @@ impl<R> Duties<'_, R> {
         Ok(())
     }
 
-    /// Plans the write for the node `name`, if it needs one.
+    /// Returns the catalog write, if any, that reconciles the node `name` with its gossip state.
     async fn plan(
         &self,
         owner: &Tenancy,
@@ -108,7 +108,7 @@ impl<R> Duties<'_, R> {
         for twin in claims.twins(name, &rows) {
             twins.push(self.node_state(owner, &twin.name).await?);
         }
-        // A node of another partition may have this server's name.
+        // Protect this server's own node only in the default partition; a node of another partition may have the same name.
         let own_node = if owner.is_default() { self.config.node_name.as_str() } else { "" };
         Ok(claims.plan(name, gone, &rows, &twins, &self.config.datacenter, own_node))
     }

@@ -12,7 +12,7 @@ pub(crate) const TOMBSTONE_SAMPLES: u32 = 5;
 /// Samples of when log indexes were applied. Followers also sample, so that frequent leader changes do not prevent tombstone GC.
 pub(crate) struct IndexAges {
     ttl: Duration,
-    /// Oldest first.
+    /// Samples of the Raft index with the time at which each was taken, oldest first.
     samples: Mutex<VecDeque<(Instant, u64)>>,
 }
 
@@ -32,7 +32,7 @@ impl IndexAges {
         }
     }
 
-    /// The highest index that is known to be older than the TTL.
+    /// Returns the highest sampled Raft index that is older than the tombstone TTL.
     fn expired(&self) -> Option<u64> {
         self.samples.lock().iter().rfind(|(at, _)| at.elapsed() >= self.ttl).map(|(_, index)| *index)
     }

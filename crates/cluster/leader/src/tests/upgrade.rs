@@ -11,7 +11,7 @@ fn mixed(zones: &str, versions: &[&str], voters: u8) -> World {
     w
 }
 
-/// The voters after several stabilization times.
+/// Runs autopilot for several server stabilization periods, and returns the resulting voters.
 fn settled(w: &mut World, from_minute: u64) -> BTreeSet<u8> {
     for minute in from_minute..from_minute + 3 {
         w.settle(minute * 60_000);

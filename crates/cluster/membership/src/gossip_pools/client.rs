@@ -84,7 +84,7 @@ impl PartitionClient {
         &self.own
     }
 
-    /// The default pool, while this client is in it.
+    /// Returns the default partition's gossip pool if this client is currently a member of it.
     fn default_pool(&self) -> Option<GossipHandle> {
         Some(self.members.pool()).filter(|pool| pool.partition().is_none())
     }

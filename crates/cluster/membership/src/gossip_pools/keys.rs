@@ -65,7 +65,7 @@ impl GossipPools {
     }
 }
 
-/// Shows or changes the keys of the members of one pool, and of `others`.
+/// Runs a keyring operation on all members of `pool`, and on the additional members in `others`.
 async fn keyring_of(pool: &GossipHandle, datacenter: &str, op: &KeyringOp, others: &[Member]) -> KeyringPool {
     let driver_op = match op {
         KeyringOp::List => DriverOp::List,

@@ -45,7 +45,7 @@ fn wanted(partitions: &[PartitionDetails]) -> Wanted {
 struct Pools {
     lan: Lan,
     members: Members,
-    /// Holds a directory for each pool.
+    /// The directory that has one subdirectory for each partition's gossip pool.
     partitions_dir: Option<PathBuf>,
     raft: RaftHandle,
     default: watch::Sender<DefaultPool>,

@@ -32,14 +32,14 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// revive the member.
 const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
-/// The part of the default pool that the partitions' pools depend on.
+/// The membership data from the default gossip pool that is needed to maintain the per-partition pools.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct DefaultPool {
     /// The other servers, in any state.
     servers: Vec<Member>,
-    /// Clients of partitions that have failed or left.
+    /// The failed or departed members that are clients of a partition.
     gone: Vec<Member>,
-    /// A server lacks partition pools.
+    /// Whether any server lacks support for per-partition gossip pools.
     pub(super) fallback: bool,
 }
 
@@ -55,7 +55,7 @@ impl DefaultPool {
         }
     }
 
-    /// A server's tags in a partition's pool.
+    /// Returns this server's gossip tags for a partition's pool: `tags`, with `FALLBACK_TAG` set or cleared.
     pub(super) fn tags(&self, mut tags: BTreeMap<Str, Str>) -> BTreeMap<Str, Str> {
         tags.remove(FALLBACK_TAG);
         tags.extend(self.fallback.then(|| (FALLBACK_TAG.into(), "1".into())));
@@ -220,7 +220,7 @@ impl Upkeep {
                 gone.filter(is_here).map(|m| m.name.clone()).collect(),
             )
         };
-        // These calls fail only if the member is gone already.
+        // Ignore errors: `force_leave` fails only if the member is already gone.
         for name in &servers {
             let _ = self.pool.force_leave(name, false).await;
         }

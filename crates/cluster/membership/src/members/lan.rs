@@ -37,9 +37,9 @@ struct Shared {
     own: ArcSwap<GossipHandle>,
     /// The partition pools. Only servers have them.
     partitions: Mutex<BTreeMap<Str, PartitionPool>>,
-    /// The result of [`Members::all`], with the lists that it was built from.
+    /// A cache for [`Members::all`]: the member list of each pool, and the merged list built from them.
     merged: Mutex<(Vec<List>, List)>,
-    /// See [`leader::Members::forgotten_servers`]; the oldest first.
+    /// The servers that [`leader::Members::forgotten_servers`] returns, oldest first.
     forgotten: Mutex<VecDeque<Member>>,
     changes: watch::Sender<u64>,
     member_events: mpsc::Sender<MemberEvent>,
@@ -49,7 +49,7 @@ struct Shared {
 
 #[derive(Clone)]
 struct PartitionPool {
-    /// `None` if the partition has no pool.
+    /// The partition's gossip pool; `None` if it has none.
     handle: Option<GossipHandle>,
     /// Whether this server has fetched the pool's clients from the other servers.
     synced: bool,
@@ -128,7 +128,7 @@ impl Members {
             .collect()
     }
 
-    /// Notified when [`Self::local`] changes.
+    /// Returns a receiver that is notified whenever the member list of [`Self::local`] changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
@@ -143,7 +143,7 @@ impl Members {
         self.0.events_lost.swap(false, Ordering::AcqRel)
     }
 
-    /// Makes an attached pool the agent's own.
+    /// Makes `own`, which must already be attached, the gossip pool in which this agent finds the servers.
     pub(crate) fn set_pool(&self, own: GossipHandle) {
         self.0.own.store(Arc::new(own));
         self.changed();
@@ -164,7 +164,7 @@ impl Members {
                     () = stop.wait() => return,
                     Ok(()) = changes.changed() => this.changed(),
                     Some(event) = events.recv() => this.pass_on(&pool, Some(event)).await,
-                    // User events are best effort.
+                    // Drop the user event if the queue is full, because delivery is best effort.
                     Some(event) = user_events.recv() => drop(this.0.user_events.0.try_send(event)),
                 }
             }
@@ -199,7 +199,7 @@ impl Members {
         }
         if let Some(event) = event {
             self.note_forgotten(&event);
-            // The receiver is gone only at shutdown.
+            // Ignore a send error, which occurs only at shutdown.
             let _ = self.0.member_events.send(event).await;
         }
     }

@@ -7,7 +7,7 @@ use types::{
     names::fold,
 };
 
-/// Tag of a server that runs a pool for each partition.
+/// The gossip tag by which a server announces that it runs a separate pool for each partition.
 pub(crate) const POOLS_TAG: &str = "pools";
 /// Tag that tells a partition's clients to also join the default pool, because some server has no partition pools.
 pub(crate) const FALLBACK_TAG: &str = "fallback";

@@ -14,7 +14,7 @@ const WRITE_BYTES: usize = 4 << 20;
 /// Estimated size of a removal, in bytes.
 const REMOVAL_BYTES: usize = 1024;
 
-/// The writes of one step.
+/// Accumulates imported changes and packs them into Raft writes of bounded size.
 pub(super) struct Batch {
     id: Str,
     closed: Vec<Write>,
@@ -51,7 +51,7 @@ impl Batch {
         });
     }
 
-    /// Adds a command after the changes so far.
+    /// Closes the pending import write, then appends `command` as a separate write.
     pub fn command(&mut self, command: PeeringCommand, bytes: usize) {
         self.close();
         self.closed.push(Write { command, bytes });

@@ -26,9 +26,9 @@ const TAG_BYTES: usize = 128;
 /// After this many rejected instances, the rest of the resource is skipped.
 const REFUSED_MAX: usize = 10_000;
 
-/// Folded node name and service ID.
+/// Identifies a service instance by case-folded node name and service ID.
 type InstanceKey = (Str, Str);
-/// The instances of a service by the digest of their encoding.
+/// Maps the digest of each instance's protobuf encoding to the instance's key.
 pub(super) type Digests = HashMap<u64, InstanceKey>;
 
 /// The number and estimated memory of imported instances.
@@ -61,7 +61,7 @@ fn key_of(row: &CheckServiceNode) -> InstanceKey {
     (row.node.name.folded(), row.service.id.folded())
 }
 
-/// Adds the difference to `batch`. Removals come last, so that a service does not appear empty between two writes.
+/// Adds the changes between the received and stored instances to `batch`. Removals go last, so the service never looks empty.
 pub(super) fn service(input: Input<'_>, batch: &mut Batch) -> Outcome {
     let Input { key, value, stored, trust_domain, room, known } = input;
     // An entry is set to `None` when its instance is found in the resource.

@@ -67,7 +67,7 @@ pub(crate) fn instance(
     Ok(CheckServiceNode { node: Arc::new(node), service: Arc::new(service), checks })
 }
 
-/// An ordinary instance may have any address, such as a URL, which only the HTTP API returns. A sidecar's address is dialed by proxies.
+/// Checks an instance's required fields. Proxies dial a sidecar's address; other instances may have any address, even a URL.
 fn check_complete(node: &Node, service: &NodeService) -> Result<(), Refusal> {
     if node.name.is_empty() || service.id.is_empty() {
         return Err(Refusal::invalid("node name or service ID is missing"));
@@ -174,7 +174,7 @@ fn peer_meta(connect: &[u8], trust_domain: &str) -> Result<PeerMeta, Refusal> {
                 }
                 meta.spiffe_ids.push(Str::new(id));
             }
-            // Proxies treat every other protocol as TCP.
+            // Import the protocol only if it is HTTP-based, because proxies treat all others as TCP.
             3 if service_config::is_http(value.text()?) => meta.protocol = Str::new(value.text()?),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! `ExportedService`. Only the fields written here leave the cluster: no check output or definition, no proxy settings, no indexes.
+//! Encodes `ExportedService`. Only the fields written here leave the cluster: no check output or definition, proxy settings or indexes.
 
 use super::{OVERALL_CHECK, VIRTUAL_TAG, worst_status};
 use crate::wire::Writer;
@@ -44,7 +44,7 @@ pub(crate) fn sidecar(destination: &str, gateways: &[CheckServiceNode], meta: &P
     out.0.into()
 }
 
-/// Writes an instance. `rest` adds the fields of its service that depend on the kind.
+/// Encodes one instance. `rest` writes the service fields that differ between ordinary services and sidecars.
 fn instance(out: &mut Writer, row: &CheckServiceNode, name: &str, id: &str, rest: impl FnOnce(&mut Writer)) {
     out.message(1, |out| {
         out.message(1, |out| node(out, &row.node));

@@ -39,7 +39,7 @@ type Counters = [[[Counter; 2]; 2]; 2];
 pub struct ClientLimits {
     hub: Arc<ViewHub>,
     acls_enabled: bool,
-    /// [`Store::request_limits_index`] of `entries`.
+    /// The value of [`Store::request_limits_index`] when `entries` was last loaded.
     loaded: AtomicU64,
     /// Whether `entries` is non-empty. Lets requests skip the lock when no limit is configured.
     active: AtomicBool,
@@ -86,7 +86,7 @@ impl ClientLimits {
     /// Reloads the limit entries from the state. An entry whose limits are unchanged keeps its token buckets.
     fn reload(&self) {
         let mut entries = self.entries.lock();
-        // Read under the lock, so that an older state never replaces a newer one.
+        // Load the state while holding the `entries` lock, so that a concurrent reload cannot install older limits over newer ones.
         let store = self.hub.load();
         let mut before = std::mem::take(&mut *entries);
         for entry in store.request_limits() {

@@ -6,7 +6,7 @@ use tokio::{sync::Semaphore, time::Instant};
 
 /// Maximum number of concurrently delayed rejections. Further ones are sent immediately.
 const HELD_MAX: usize = 4096;
-/// Longest delay of a refusal.
+/// Maximum time for which a rate limit rejection is delayed.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// Interval between delayed rejections, which spreads the clients' retries evenly.
 pub const REFUSAL_INTERVAL: Duration = Duration::from_millis(10);

@@ -17,9 +17,9 @@ use types::{
 const BUCKETS_MAX: usize = 32_768;
 /// Capacity of the overflow table, which takes new clients while the main table is full. It is cleared when it fills up.
 const OVERFLOW_MAX: usize = 4096;
-/// A table with fewer buckets is never swept.
+/// The minimum number of token buckets in a table before idle buckets are swept from it.
 const SWEEP_MIN: usize = 1024;
-/// Shortest time between two sweeps of a table.
+/// Minimum interval between two sweeps of a table for idle token buckets.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where a request came from.
@@ -38,7 +38,7 @@ pub enum Source {
 pub struct Call {
     /// Where it came from.
     pub source: Source,
-    /// The part of the API.
+    /// The group of API endpoints that the request belongs to.
     pub area: RequestArea,
     /// Whether the request counts against the write rate instead of the read rate.
     pub writes: bool,
@@ -47,7 +47,7 @@ pub struct Call {
 /// The token identity that a request is counted against.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Holder {
-    /// Token limits do not apply.
+    /// Per-token rate limits do not apply to the request.
     Unchecked,
     /// The token does not exist.
     Unknown,
@@ -92,7 +92,7 @@ enum Key {
 #[derive(Default)]
 struct Table {
     buckets: AHashMap<(Key, bool), Bucket>,
-    /// Buckets of the clients for which `buckets` had no room.
+    /// The token buckets used for clients that arrive while `buckets` is full.
     overflow: AHashMap<(Key, bool), Bucket>,
     /// Whether `overflow` has gained a bucket since [`Limiter::take_overflowed`].
     overflowed: bool,
@@ -131,7 +131,7 @@ impl Table {
 /// The limits of one config entry, with their token buckets.
 pub(super) struct Limiter {
     limit: RequestLimit,
-    /// By accessor ID.
+    /// Rate limit overrides for individual tokens, by accessor ID.
     overrides: AHashMap<Str, RequestRates>,
     tokens: Table,
     connections: Table,
@@ -159,7 +159,7 @@ impl Limiter {
         &self.limit
     }
 
-    /// Whether a new client has found a table full since the last call.
+    /// Returns whether any bucket table has been too full for a new client since the last call, and resets that flag.
     pub(super) fn take_overflowed(&mut self) -> bool {
         let tables = [&mut self.tokens, &mut self.connections, &mut self.datagrams];
         tables.map(|table| std::mem::take(&mut table.overflowed)).contains(&true)

@@ -21,7 +21,7 @@ impl Service {
         self.client_limits.as_ref()
     }
 
-    /// Answers a request from `origin`, or refuses it after a delay.
+    /// Handles a request from `origin` under the per-client rate limits. A request over its limit is rejected after a delay.
     pub(super) fn limited(&self, origin: Origin, envelope: Envelope) -> BoxFuture<'_, Answer> {
         let Some(limits) = self.client_limits().filter(|limits| limits.is_active()) else {
             return self.handle(envelope);

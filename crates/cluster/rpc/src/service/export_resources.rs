@@ -31,7 +31,7 @@ pub(super) fn read_by_older_agent(query: &Query, format: u8) -> Option<Str> {
     (format < TAGGED && is_own).then(|| Str::new(tenancy.partition()))
 }
 
-/// Whether an agent before format 4 writes an `exported-services` entry that has no resources inside.
+/// Whether `entry` is an `exported-services` entry without embedded export resources, written by an agent below format 4.
 pub(super) fn is_written_without_resources(entry: &ConfigEntry, format: u8) -> bool {
     format < TAGGED && entry.kind() == EntryKind::ExportedServices && !is_in(entry)
 }
@@ -109,7 +109,7 @@ impl Service {
         for _ in 0..ATTEMPTS_MAX {
             let (stored, meta) = self.stored_exports(command.partition.clone(), options.clone()).await?;
             let mut set = ExportSet::open(&owner, &stored).map_err(refused)?;
-            // Every write raises the entry's index, so a version is never used twice.
+            // Derive the resource version from the config entry's index. Every write raises that index, so no version is reused.
             let outcome = set.apply(&command, meta.index + 1);
             if !matches!(outcome, ExportOutcome::Stored(_) | ExportOutcome::Deleted) {
                 return Ok((meta.index, CommandResponse::Export(outcome)));

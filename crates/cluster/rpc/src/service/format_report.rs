@@ -1,4 +1,4 @@
-//! Which formats the servers of this datacenter have written.
+//! Reports which storage format versions the servers of this datacenter have written.
 
 use super::{ServerSide, Service, routing::unexpected};
 use crate::{

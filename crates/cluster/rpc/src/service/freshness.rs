@@ -66,7 +66,7 @@ impl Service {
             && self.is_own(envelope.datacenter.as_deref())
     }
 
-    /// Waits until this server has a state, for at most the hold time.
+    /// Waits, for at most the RPC hold timeout, until this server has replicated state to answer reads from.
     pub(super) async fn await_state(&self, server: &ServerSide) -> Result<(), RequestError> {
         if server.has_state() {
             return Ok(());
@@ -94,7 +94,7 @@ impl Service {
         }
     }
 
-    /// One attempt of [`Self::catch_up`].
+    /// Waits until this server has applied all acknowledged writes. [`Self::catch_up`] retries this across leader changes.
     pub(super) async fn reach_read_point(
         &self,
         server: &ServerSide,

@@ -1,4 +1,4 @@
-//! Intentions for all namespaces, in the form that agents before format 4 enforce.
+//! Rewrites intentions for all namespaces (`*/*`) into a form that agents below format version 4 can enforce.
 
 use catalog::{Store, run_query};
 use std::sync::Arc;

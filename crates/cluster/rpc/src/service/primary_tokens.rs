@@ -73,7 +73,7 @@ impl Service {
         }
     }
 
-    /// Keeps the cached permissions of a token current while one of its queries waits.
+    /// Periodically resolves a token again in the primary datacenter while a blocking query with that token waits.
     async fn keep_resolved(&self, server: &ServerSide, token: &SecretToken) -> Infallible {
         loop {
             tokio::time::sleep(self.access.config().ttl.max(REFRESH_INTERVAL_MIN)).await;
@@ -116,7 +116,7 @@ impl Service {
             response = self.read_with_retry(server, query, options) => response?,
             never = self.keep_resolved(server, &token) => match never {},
         };
-        // The token may have been deleted during the wait.
+        // Check the token again, because it may have been deleted while the query was blocking.
         if blocks && self.needs_primary(server, &token) {
             self.resolve_in_primary(&token).await;
             check()?;

@@ -158,7 +158,7 @@ impl Service {
         })
     }
 
-    /// Answers from the state of this server. An `async fn` would store its arguments twice in each parked query.
+    /// Answers a read from local state. Not an `async fn`, whose future would store the arguments twice for each blocking query.
     pub(super) fn read_with_retry(
         &self,
         server: &ServerSide,
@@ -250,7 +250,7 @@ impl Service {
         }
     }
 
-    /// Waits until a leader confirms this server's state, or the server shuts down.
+    /// Waits until a leader confirms that this server's state is up to date, or the server shuts down.
     async fn await_confirmation(&self, server: &ServerSide, until: Instant) {
         let mut leadership = server.consensus.leadership_changes();
         while self.reach_read_point(server, until).await.is_err_and(|error| error.is_transient()) {

@@ -12,15 +12,15 @@ use types::{RequestError, SecretToken, Str, command::Command};
 /// Why a restore failed.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum RestoreError<E> {
-    /// The source of the state failed. Nothing was changed.
+    /// Reading the snapshot failed. The datacenter's state is unchanged.
     #[error(transparent)]
     Source(E),
-    /// A chunk or the commit failed.
+    /// Submitting a snapshot chunk or the final commit failed.
     #[error(transparent)]
     Request(RequestError),
 }
 
-/// One restore.
+/// A snapshot restore, which stages the snapshot through the Raft log and then commits it.
 pub struct Restore<'a> {
     writer: &'a dyn Writer,
     datacenter: Option<&'a str>,
@@ -81,7 +81,7 @@ impl<'a> Restore<'a> {
     }
 }
 
-/// Whether a successful `command` has replaced the state.
+/// Whether `command` is the commit of a snapshot restore, which replaces the whole state.
 pub(super) fn is_commit(command: &Command) -> bool {
     matches!(command, Command::RestoreCommit { .. })
 }
@@ -92,7 +92,7 @@ mod tests {
     use parking_lot::Mutex;
     use types::command::CommandResponse;
 
-    /// Records commands, and fails the chunk with this number.
+    /// A mock writer that records commands. The second field is the number of a chunk that it should fail.
     struct Log(Mutex<Vec<Command>>, Option<u32>);
 
     impl Writer for Log {
@@ -109,7 +109,7 @@ mod tests {
         }
     }
 
-    /// The result of a restore, and its last command.
+    /// Runs a restore against the mock writer. Returns the result and the last command submitted.
     async fn restore(
         chunks: u32,
         source: Result<(), &'static str>,

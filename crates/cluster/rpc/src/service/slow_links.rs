@@ -41,7 +41,7 @@ async fn world_with(values: usize) -> World {
     world
 }
 
-/// The number of large values in `dc1`.
+/// Lists the keys under `large/` in `dc1` through `agent`, and returns their count.
 async fn list(agent: &Service) -> Result<usize, RequestError> {
     let query = Query::KvList { tenancy: Tenancy::default(), prefix: "large/".into() };
     let options = QueryOptions { datacenter: Some("dc1".into()), ..QueryOptions::default() };
@@ -134,7 +134,7 @@ async fn a_snapshot_is_saved_and_restored_beside_other_requests() {
         let restore = Restore::new(&*agent, Some("dc1"), &token, "r".into()).run(chunks, source);
         let (chunks, delay) = beside(restore, async || status(&agent).await).await;
         assert!(delay < SECOND / 2, "{path:?}: {delay:?}");
-        // No chunk was sent twice.
+        // The exact number of Raft proposals shows that no snapshot chunk was sent twice.
         assert_eq!(world.dc1(0).consensus.proposed.lock().len(), 10 + chunks.unwrap() + 1);
 
         // The paused clock does not advance while a blocking thread waits to send a chunk, so the archive must fit in the channel.
@@ -244,7 +244,7 @@ async fn transfers_with_a_server_of_an_earlier_release_complete() {
     agent.submit(None, &SecretToken::default(), large_write(12)).await.unwrap();
 }
 
-/// The mock of consensus echoes Raft requests.
+/// The mock consensus layer answers each Raft request by echoing it.
 #[tokio::test(start_paused = true)]
 async fn a_large_raft_request_outlasts_its_limit_and_delays_no_heartbeat() {
     for (rate, bytes, is_older) in [

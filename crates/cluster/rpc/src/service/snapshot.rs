@@ -31,7 +31,7 @@ const OPEN_MAX: usize = 8;
 const IDLE_MAX: Duration = Duration::from_secs(60);
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_AHEAD: usize = 4;
-/// Threads that compress one archive. Beyond this, encoding and hashing limit the speed.
+/// Maximum compression threads per snapshot archive. With more, encoding and hashing become the bottleneck.
 const THREADS_MAX: usize = 4;
 
 #[derive(Clone)]
@@ -107,7 +107,7 @@ impl Service {
         })
     }
 
-    /// Opens an archive at the first of `servers` that has a state and can be reached.
+    /// Starts downloading a snapshot archive from the first of `servers` that is reachable and has state to serve.
     async fn open_at(
         &self,
         servers: &ServerList,

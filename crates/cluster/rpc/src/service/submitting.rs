@@ -111,7 +111,7 @@ impl Service {
     }
 }
 
-/// Waits until this server reports its leader.
+/// Waits until this server has finished starting up, which is when it begins to report its leader.
 async fn started(server: &ServerSide, deadline: Instant) -> Result<(), RequestError> {
     tokio::time::timeout_at(deadline, server.readiness.ready())
         .await

@@ -17,10 +17,10 @@ use types::{
 
 /// The format that replication of partitions and namespaces needs.
 const FORMAT: u8 = 3;
-/// How long a write waits for its row to be replicated, so that the client can use it at once.
+/// How long a write waits for its partition or namespace to replicate back from the primary, so the client can use it at once.
 const REPLICATION_WAIT: Duration = Duration::from_secs(3);
 
-/// The partition and namespace that a command writes; `""` for the partition itself.
+/// Returns the partition and namespace that a command writes. The namespace is empty if it writes the partition itself.
 #[expect(clippy::wildcard_enum_match_arm, reason = "only these commands write partitions and namespaces")]
 pub(super) fn written(command: &Command) -> Option<(&str, &str)> {
     match command {
@@ -32,7 +32,7 @@ pub(super) fn written(command: &Command) -> Option<(&str, &str)> {
     }
 }
 
-/// A stored row without its indexes.
+/// A stored partition or namespace without its Raft indexes.
 #[derive(PartialEq)]
 enum Row {
     Partition(Partition, bool),
@@ -85,7 +85,7 @@ impl Service {
         let primary = match self.primary_tenancies().await {
             Ok(rows) => Some(rows),
             Err(RequestError::Malformed(_)) => return Ok(None),
-            // There is no replication token yet.
+            // The primary denies the read while this datacenter has no replication token.
             Err(RequestError::PermissionDenied(_)) => None,
             Err(error) => return Err(error),
         };

@@ -133,7 +133,7 @@ impl Net for Wire {
 struct Log {
     store: Mutex<Store>,
     hubs: Mutex<Vec<Arc<ViewHub>>>,
-    /// Membership changes after the last command.
+    /// The number of membership change entries that follow the last command in the log.
     trailing: Mutex<u64>,
 }
 
@@ -163,7 +163,7 @@ pub(super) struct Mock {
 }
 
 impl Mock {
-    /// Appends an entry that is not a command. No command may follow.
+    /// Simulates a membership change entry in the Raft log. The test must not submit a command afterwards.
     pub fn change_membership(&self) {
         *self.log.trailing.lock() += 1;
     }

@@ -51,7 +51,7 @@ pub(crate) struct Advanced {
 #[derive(Default)]
 pub(crate) struct Outgoing {
     messages: BTreeMap<u64, Message>,
-    /// The remaining bytes and ID of each message.
+    /// The queued messages as (unsent bytes, ID), so that the message closest to completion sorts first.
     by_remaining: BTreeSet<(usize, u64)>,
     shortest_is_next: bool,
     /// The total size of the messages that are partly sent.
@@ -66,7 +66,7 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Messages that are not completely sent.
+    /// Returns the number of messages that have not been sent completely.
     pub(crate) fn len(&self) -> usize {
         self.messages.len()
     }

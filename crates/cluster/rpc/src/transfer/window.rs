@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// The queueing delay that fragments may cause on a link with low latency.
 const DELAY_TARGET: Duration = Duration::from_millis(50);
-/// The smallest window: 65 ms at 1 Mbit/s.
+/// The minimum send window in bytes, which takes 65 ms to transmit at 1 Mbit/s.
 const MIN: usize = 8 << 10;
 const INITIAL: usize = 16 << 10;
 /// Maximum window after an idle period, during which the link's capacity may have changed.
@@ -41,7 +41,7 @@ pub(super) struct Sample {
 }
 
 impl Window {
-    /// Bytes that may be unacknowledged.
+    /// Returns the send window: how many bytes may be in flight without acknowledgement.
     pub(super) fn size(&self) -> usize {
         self.size
     }

@@ -84,7 +84,7 @@ async fn call(stream: Stream, origin: Uri, service: &str) -> Result<i32, String>
     }
 }
 
-/// A connection for a single call. It fails with [`Code::Unavailable`] and the check's output as the message.
+/// A tonic transport for a single call. Its errors are [`Code::Unavailable`], with a message that becomes the check's output.
 struct Transport(Option<Stream>);
 
 impl GrpcService<Body> for Transport {

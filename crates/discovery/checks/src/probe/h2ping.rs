@@ -1,4 +1,4 @@
-//! An HTTP/2 ping.
+//! The H2PING health check, which sends an HTTP/2 ping.
 
 use super::{Outcome, tls_options};
 use futures_util::FutureExt as _;

@@ -1,4 +1,4 @@
-//! The state of a Windows service.
+//! The OS service health check, which queries the state of a Windows service.
 
 use super::outcome::Outcome;
 use platform::service::{self, State};

@@ -22,7 +22,7 @@ fn ttl(id: &str) -> CheckDefinition {
     CheckDefinition { id: id.into(), name: id.into(), ttl: HOUR, ..CheckDefinition::default() }
 }
 
-/// Starts an agent with a check `file` that begins as passing.
+/// Starts an agent whose configuration defines a TTL check named `file`, initially passing.
 async fn start(dir: &Path) -> Agent {
     let checks = vec![CheckDefinition { status: "passing".into(), ..ttl("file") }];
     let files = FileDefinitions { checks, ..FileDefinitions::default() };
@@ -57,7 +57,7 @@ fn set_full(file: &Path, is_full: bool) {
     }
 }
 
-/// Services with their ports, and checks with their services.
+/// Lists the agent's services, each with its port, and its checks, each with its service.
 fn registered(agent: &Agent) -> (Vec<String>, Vec<String>) {
     let (services, checks) = (agent.state.all_services(), agent.state.all_checks());
     (
@@ -171,7 +171,7 @@ async fn a_report_is_saved_once_there_is_room() {
 async fn a_hung_disk_gives_bounded_responses_and_the_refused_write_never_appears() {
     let dir = tempfile::tempdir().unwrap();
     let agent = start(dir.path()).await;
-    // Opening a FIFO blocks until its other end is opened.
+    // Simulate a hung disk with a FIFO: opening it blocks until its other end is opened.
     let fifo = path(dir.path(), "checks", "_node_maintenance");
     fs::create_dir_all(fifo.parent().unwrap()).unwrap();
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());

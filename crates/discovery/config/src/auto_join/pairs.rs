@@ -97,7 +97,7 @@ fn value(text: &str) -> Result<(String, &str), &'static str> {
     }
 }
 
-/// Reads up to the closing quote.
+/// Unescapes a quoted value up to its closing quote. Returns the value and the remaining input.
 fn unquote(mut rest: &str) -> Result<(String, &str), &'static str> {
     const BAD_ESCAPE: &str = "has an invalid escape in its value";
     let mut bytes = Vec::new();

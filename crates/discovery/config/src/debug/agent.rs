@@ -152,7 +152,7 @@ fn listener(t: &TlsListener, verify_server_hostname: bool) -> Json {
     })
 }
 
-/// How `auto_config` verifies intro tokens.
+/// Renders, as JSON, the auth method with which `auto_config` verifies intro tokens.
 fn auth_method(c: &RuntimeConfig) -> Json {
     let shown = |name: &str, value: &Json| match value {
         Json::Array(items) if items.is_empty() => Json::Null,

@@ -38,7 +38,7 @@ pub(super) fn hint(written: &str, path: &str, fields: &[Field]) -> Option<String
     schema::field_any_case(schema::TOP, written).map(|_| "it belongs outside all blocks".to_owned())
 }
 
-/// The paths of the outermost blocks below `fields` that have `key`.
+/// Searches the schema under `fields` for blocks that accept `key`, and returns the paths of the outermost matches.
 fn blocks_with(key: &str, fields: &[Field], depth: usize) -> Vec<String> {
     let mut paths = Vec::new();
     for field in fields {

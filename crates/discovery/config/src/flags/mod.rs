@@ -25,7 +25,7 @@ pub enum FlagKind {
     Map,
     /// File or directory with configuration, may be repeated.
     ConfigPath,
-    /// Syntax of all configuration files.
+    /// Forces the format, HCL or JSON, of all configuration files.
     ConfigFormat,
     /// Dev mode.
     Dev,
@@ -49,7 +49,7 @@ pub struct Flag {
 /// Parsed flags.
 #[derive(Clone, Default)]
 pub struct AgentFlags {
-    /// `-config-file` and `-config-dir` in order.
+    /// The paths given with `-config-file` and `-config-dir`, in command-line order.
     pub config_paths: Vec<String>,
     /// `-config-format` as written.
     pub config_format: Option<String>,
@@ -59,7 +59,7 @@ pub struct AgentFlags {
     pub before_files: Settings,
     /// All other flags, which override files.
     pub after_files: Settings,
-    /// `-hcl` in order.
+    /// The configuration fragments given with `-hcl`, in command-line order.
     pub fragments: Vec<String>,
     /// Warnings.
     pub warnings: Vec<String>,
@@ -92,7 +92,7 @@ pub enum FlagsError {
     /// The last flag lacks its value.
     #[error("error parsing flags: flag needs an argument: -{0}")]
     NeedsArgument(String),
-    /// Not a boolean.
+    /// A boolean flag was given a value that is not a boolean.
     #[error("error parsing flags: invalid boolean value {} for -{name}: parse error; write true or false", crate::quote(.value))]
     Bool {
         /// The flag's name.
@@ -100,7 +100,7 @@ pub enum FlagsError {
         /// The invalid value.
         value: String,
     },
-    /// Not a number.
+    /// A numeric flag was given a value that is not a number.
     #[error("error parsing flags: invalid value {} for flag -{name}: parse error; write a whole number", crate::quote(.value))]
     Value {
         /// The flag's name.

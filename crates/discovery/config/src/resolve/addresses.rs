@@ -77,7 +77,7 @@ impl<'a> Expander<'a> {
         }
     }
 
-    /// Join targets: templates are expanded, cloud queries stay as they are.
+    /// Reads the join list at `key`. Address templates are expanded, and auto-join queries are returned unchanged.
     pub(super) fn targets(&self, key: &str) -> Vec<Str> {
         let mut out = Vec::new();
         for item in self.r.texts(key) {

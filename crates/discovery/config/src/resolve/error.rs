@@ -9,7 +9,7 @@ pub enum ConfigError {
     /// A source has a syntax error.
     #[error("failed to parse {name}: {error}")]
     Syntax {
-        /// Path or flag.
+        /// The file path or command-line flag that contains the error.
         name: String,
         /// The syntax error.
         error: text::SyntaxError,
@@ -17,7 +17,7 @@ pub enum ConfigError {
     /// A source has wrong types or unknown keys.
     #[error("failed to parse {name}: {error}")]
     Decode {
-        /// Path or flag.
+        /// The file path or command-line flag that contains the error.
         name: String,
         /// The decoding error.
         error: decode::DecodeError,
@@ -25,7 +25,7 @@ pub enum ConfigError {
     /// A validation rule is violated.
     #[error("{0}")]
     Rule(String),
-    /// All invalid values.
+    /// Some settings have invalid values. Holds a message for each.
     #[error("{}", error_list(.0.iter()))]
     Values(Vec<String>),
 }

@@ -103,7 +103,7 @@ pub(super) fn raft(r: &Reader<'_>, dev: bool) -> RaftSettings {
     }
 }
 
-/// A duration with a lower bound.
+/// Reads the duration at `key`, and records an error if it is set to less than `min`.
 fn at_least(r: &Reader<'_>, key: &str, default: Duration, min: Duration) -> Duration {
     let before = r.duration(key, default);
     if r.is_set(key) && before < min && api::duration::parse_ns(r.text(key)).is_ok() {

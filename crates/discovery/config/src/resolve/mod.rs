@@ -49,10 +49,10 @@ pub struct SourceText {
     pub format: Format,
 }
 
-/// Everything that configures an agent, in order.
+/// The inputs from which an agent's configuration is built.
 #[derive(Clone, Default)]
 pub struct Sources {
-    /// Files in order.
+    /// The configuration files, in the order in which they are merged.
     pub files: Vec<SourceText>,
     /// Command-line flags.
     pub flags: AgentFlags,

@@ -382,7 +382,7 @@ fn unknown_kind(service: &ServiceDefinition, origin: Option<&Origin>) -> Option<
     ))
 }
 
-/// In an agent's files, an unknown kind means a regular service, as in Consul.
+/// Warns about an unknown service kind and clears it, so that the service is a regular one, as in Consul's agent files.
 fn drop_unknown_kind(r: &Reader<'_>, service: &mut ServiceDefinition, origin: Option<&Origin>) {
     if let Some(warning) = unknown_kind(service, origin) {
         r.warn(warning);
@@ -423,7 +423,7 @@ pub(super) fn validate(c: &RuntimeConfig) -> Result<(), ConfigError> {
     validate_checks(&c.checks, &c.written).map_err(rule)
 }
 
-/// `holder` is the block in which the checks were written.
+/// Validates check definitions. `holder` is the configuration block that contains them.
 fn validate_checks(checks: &[CheckDefinition], holder: &Settings) -> Result<(), String> {
     for (check, block) in checks.iter().zip(holder.blocks("checks").chain(holder.blocks("check"))) {
         if let Err(e) = validate::check(check) {

@@ -1,4 +1,4 @@
-//! TLS: three listeners that inherit from `tls.defaults`.
+//! Resolves the TLS settings for HTTPS, gRPC and internal RPC, which all inherit from `tls.defaults`.
 
 use super::{ConfigError, Reader, rule};
 use crate::settings::{TlsListener, TlsSettings};

@@ -30,7 +30,7 @@ fn bounds(i: &IfAddr) -> (u128, u128, u32) {
     (n & mask, (n & mask) | (!mask & all), width)
 }
 
-/// `10.0.0.5/24`; the prefix length is left out for a single host.
+/// Formats an address in CIDR notation, such as `10.0.0.5/24`. A /32 or /128 prefix length is omitted.
 pub(super) fn string(i: &IfAddr) -> String {
     let (_, width) = number(i.ip);
     if u32::from(i.bits) == width { i.ip.to_string() } else { format!("{}/{}", i.ip, i.bits) }

@@ -3,7 +3,7 @@
 use crate::settings::Cidr;
 use std::net::IpAddr;
 
-/// Blocks by RFC number.
+/// Special-purpose IP ranges, by the number of the RFC that defines them.
 const BLOCKS: &[(u32, &[&str])] = &[
     (919, &["255.255.255.255/32"]),
     (1112, &["224.0.0.0/4"]),

@@ -15,7 +15,7 @@ pub(super) fn select(
     let matches = matcher(selector, param)?;
     let mut selected: Vec<_> = list.iter().filter(|i| matches(i) == keep).cloned().collect();
     if matches!(selector.to_lowercase().as_str(), "network" | "rfc" | "rfcs") {
-        // Alternatives are listed in order of preference.
+        // Sort the addresses by the first `|`-separated alternative that they match, since earlier alternatives are preferred.
         let alternatives =
             param.split('|').map(|one| matcher(selector, one)).collect::<Result<Vec<_>, _>>()?;
         selected.sort_by_key(|i| alternatives.iter().position(|matches| matches(i)));
@@ -37,7 +37,7 @@ fn matcher(selector: &str, param: &str) -> Result<Matcher, String> {
             let r = regex()?;
             Box::new(move |i| r.is_match(&i.name))
         }
-        // Interface addresses have no port.
+        // Interface addresses have no port, so match the pattern against port 0.
         "port" => {
             let r = regex()?;
             Box::new(move |_| r.is_match("0"))
@@ -184,7 +184,7 @@ impl Order {
             "default" => b.default_route.cmp(&a.default_route),
             "name" => a.name.cmp(&b.name),
             "private" => is_private(b.ip).cmp(&is_private(a.ip)),
-            // Sizes compare only within a family; IPv4 comes first in either direction.
+            // Network sizes are comparable only within an address family, so IPv4 sorts first whatever the sort direction.
             "size" if a.ip.is_ipv6() != b.ip.is_ipv6() => return a.ip.is_ipv6().cmp(&b.ip.is_ipv6()),
             // Sort larger networks first, so that a floating /32 comes after the machine's own address.
             "size" => a.bits.cmp(&b.bits),

@@ -8,7 +8,7 @@ pub(super) enum Piece {
 /// A sequence of commands. Each command's result becomes the last argument of the next command.
 pub(super) struct Pipeline(pub(super) Vec<Command>);
 
-/// A function with arguments, or a value alone.
+/// One stage of a template pipeline: a function call with its arguments, or a single value.
 pub(super) struct Command {
     pub(super) offset: usize,
     pub(super) operands: Vec<Operand>,

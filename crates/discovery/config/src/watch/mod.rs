@@ -29,9 +29,9 @@ pub enum Target {
     },
     /// Health checks, optionally filtered by service or state.
     Checks {
-        /// Service, empty = any.
+        /// The service whose checks are watched; empty for any service.
         service: Str,
-        /// State, empty = any.
+        /// The health state of the checks to watch; empty for any state.
         state: Str,
     },
     /// User events with this name, or all if it is empty.
@@ -69,7 +69,7 @@ pub struct Plan {
     pub target: Target,
     /// The datacenter, or empty for the local one.
     pub datacenter: Str,
-    /// Token, empty = none.
+    /// The ACL token for the watch's queries; empty if none is set.
     pub token: SecretToken,
     /// Whether stale reads are allowed.
     pub stale: bool,

@@ -7,7 +7,7 @@ use config::{
 };
 use std::error::Error;
 
-/// The warnings of an agent with this `file.hcl` and these flags, or its error.
+/// Builds an agent configuration from `text` (as `file.hcl`) and the flags in `arguments`. Returns its warnings or its error.
 fn agent(text: &str, arguments: &[&str]) -> Result<String, Box<dyn Error>> {
     let flags = flags::parse(arguments)?;
     if !flags.extra.is_empty() {

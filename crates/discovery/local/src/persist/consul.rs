@@ -22,7 +22,7 @@ struct ServiceFile {
 struct CheckFile {
     token: String,
     check: Map<String, Value>,
-    /// Absent for maintenance checks.
+    /// The check's definition (Consul's `ChkType`); absent for maintenance checks.
     chk_type: Option<Map<String, Value>>,
 }
 
@@ -33,7 +33,7 @@ struct StateFile {
     check_id: Str,
     status: Str,
     output: Str,
-    /// Unix time in seconds.
+    /// When the saved TTL status expires, in Unix seconds.
     expires: u64,
 }
 

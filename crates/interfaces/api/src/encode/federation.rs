@@ -7,7 +7,7 @@ use super::{
 use std::sync::Arc;
 use types::record::FederationState;
 
-/// `/v1/internal/federation-states`.
+/// Encodes the response of `/v1/internal/federation-states`.
 pub fn federation_states(out: &mut Vec<u8>, states: &[Arc<FederationState>]) {
     let mut list = Array::open(out);
     for state in states {
@@ -16,7 +16,7 @@ pub fn federation_states(out: &mut Vec<u8>, states: &[Arc<FederationState>]) {
     list.close();
 }
 
-/// `/v1/internal/federation-state/<dc>`.
+/// Encodes the response of `/v1/internal/federation-state/<dc>`.
 pub fn federation_state(out: &mut Vec<u8>, state: &FederationState) {
     let mut o = Object::open(out);
     one(o.value(key!("State")), state);

@@ -3,7 +3,7 @@
 use super::writer::{Array, Object, key};
 use types::{entry::ServiceRef, query::GatewayService};
 
-/// `/v1/catalog/gateway-services`.
+/// Encodes the response of `/v1/catalog/gateway-services`.
 pub fn gateway_services(out: &mut Vec<u8>, rows: &[GatewayService]) {
     let mut list = Array::open(out);
     for r in rows {

@@ -8,7 +8,7 @@ use types::{
     event::UserEvent,
 };
 
-/// A list of user events.
+/// Encodes user events as a JSON array.
 pub fn user_events<'a>(out: &mut Vec<u8>, events: impl IntoIterator<Item = &'a UserEvent>) {
     let mut list = Array::open(out);
     for event in events {
@@ -17,7 +17,7 @@ pub fn user_events<'a>(out: &mut Vec<u8>, events: impl IntoIterator<Item = &'a U
     list.close();
 }
 
-/// A user event.
+/// Encodes a user event as JSON.
 pub fn user_event(out: &mut Vec<u8>, event: &UserEvent) {
     let mut o = Object::open(out);
     o.str(key!("ID"), &event.id);
@@ -44,7 +44,7 @@ pub fn coordinates(out: &mut Vec<u8>, rows: &[Arc<CoordinateRow>]) {
     list.close();
 }
 
-/// `/v1/coordinate/datacenters`.
+/// Encodes the response of `/v1/coordinate/datacenters`.
 pub fn datacenter_coordinates(out: &mut Vec<u8>, all: &[DatacenterCoordinates]) {
     let mut list = Array::open(out);
     for dc in all {

@@ -1,4 +1,4 @@
-//! Peerings.
+//! The JSON encoding of peerings.
 
 use super::{
     string, string_map, strings,

@@ -13,7 +13,7 @@ use types::{
     query::{Consistency, QueryMeta},
 };
 
-/// A list of queries.
+/// Encodes prepared queries as a JSON array.
 pub fn prepared_queries(out: &mut Vec<u8>, queries: &[Arc<PreparedQuery>]) {
     let mut list = Array::open(out);
     for query in queries {

@@ -1,9 +1,9 @@
-//! Sessions.
+//! The JSON encoding of sessions.
 
 use super::writer::{Array, Object, key};
 use types::record::Session;
 
-/// One session.
+/// Encodes a session as JSON.
 pub fn session(out: &mut Vec<u8>, s: &Session) {
     let mut o = Object::open(out);
     o.str(key!("ID"), &s.id);
@@ -37,7 +37,7 @@ pub fn session(out: &mut Vec<u8>, s: &Session) {
     o.close();
 }
 
-/// A list of sessions.
+/// Encodes sessions as a JSON array.
 pub fn sessions<'a>(out: &mut Vec<u8>, list: impl IntoIterator<Item = &'a Session>) {
     let mut a = Array::open(out);
     for s in list {

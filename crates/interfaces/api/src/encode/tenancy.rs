@@ -1,4 +1,4 @@
-//! Partitions and namespaces.
+//! The JSON encoding of partitions and namespaces.
 
 use super::writer::{Array, Object, key};
 use types::{
@@ -6,7 +6,7 @@ use types::{
     record::{Namespace, Partition},
 };
 
-/// One partition.
+/// Encodes a partition as JSON.
 pub fn partition(out: &mut Vec<u8>, p: &Partition, disable_gossip: bool) {
     let mut o = Object::open(out);
     o.str(key!("Name"), &p.name);
@@ -16,7 +16,7 @@ pub fn partition(out: &mut Vec<u8>, p: &Partition, disable_gossip: bool) {
     o.close();
 }
 
-/// One namespace.
+/// Encodes a namespace as JSON.
 pub fn namespace(out: &mut Vec<u8>, n: &Namespace) {
     let mut o = Object::open(out);
     o.str(key!("Name"), &n.name);
@@ -32,7 +32,7 @@ pub fn namespace(out: &mut Vec<u8>, n: &Namespace) {
     o.close();
 }
 
-/// A list of partitions.
+/// Encodes partitions as a JSON array.
 pub fn partitions(out: &mut Vec<u8>, list: &[PartitionDetails]) {
     let mut a = Array::open(out);
     for p in list {
@@ -41,7 +41,7 @@ pub fn partitions(out: &mut Vec<u8>, list: &[PartitionDetails]) {
     a.close();
 }
 
-/// A list of namespaces.
+/// Encodes namespaces as a JSON array.
 pub fn namespaces<'a>(out: &mut Vec<u8>, list: impl IntoIterator<Item = &'a Namespace>) {
     let mut a = Array::open(out);
     for n in list {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 use types::entry::{ConfigEntry, Sink};
 
-/// The `Meta` key that names an entry's Praetor fields. It is never stored.
+/// The `Meta` key that lists the Praetor-only fields that a config entry uses. It is never stored.
 pub const FIELDS_KEY: &str = "praetor-fields";
 
 /// For each list, the fields that identify an item. In lists not named here, an item is identified by all its Consul fields.
@@ -25,7 +25,7 @@ const IDENTITIES: [(&str, &[&str]); 9] = [
 ];
 /// Lists in which dropping a Praetor-only field could widen access.
 const ACCESS_LISTS: [&str; 5] = ["Sources", "Permissions", "Providers", "VerifyClaims", "Listeners"];
-/// The fields of a gateway's rule whose loss could widen access.
+/// JSON pointers to the fields of an `http-route` rule that could widen access if an older client dropped them.
 const RULE_ACCESS: [&str; 2] = ["/Filters/Access", "/Priority"];
 
 /// Removes [`FIELDS_KEY`] from a submitted entry, and returns whether the entry needs [`restore`].

@@ -40,7 +40,7 @@ pub fn ca_configuration(body: &[u8]) -> Result<(CaUpdate, Option<Opaque>), Decod
 pub struct AuthorizeRequest {
     /// Name of the destination.
     pub target: Str,
-    /// Identity of the source.
+    /// The SPIFFE ID from the calling service's client certificate.
     pub client_cert_uri: Str,
     /// Serial number of the client certificate. Accepted but unused.
     pub client_cert_serial: Str,

@@ -1,4 +1,4 @@
-//! `PUT /v1/session/create`.
+//! Decodes the body of `PUT /v1/session/create`.
 
 use crate::{
     decode::{DecodeError, Json, Number, duration_value, first_value, ignore, lenient_fields, str_list},

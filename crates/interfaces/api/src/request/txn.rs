@@ -1,4 +1,4 @@
-//! `PUT /v1/txn`.
+//! Decodes the body of `PUT /v1/txn`.
 
 use super::catalog::{health_check, node_service};
 use crate::decode::{DecodeError, Json, fields, first_value, ignore, lenient_fields, str_map};

@@ -15,16 +15,16 @@ use types::{
 
 /// Maximum number of cached lists, with LRU eviction. There is one list per token, namespace and kind.
 const LISTS_MAX: usize = 512;
-/// How long an unused list is kept up to date.
+/// How long a cached list of config entries keeps being refreshed after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The cached entries; `None` until the first response from a server.
 type Rows = Option<Vec<Arc<ConfigEntry>>>;
 
-/// Lists of entries by token and query.
+/// An LRU cache of `proxy-defaults` and `service-defaults` lists, keyed by ACL token and query.
 pub(crate) struct Defaults(Mutex<LruCache<(SecretToken, Query), List>>);
 
-/// A list that a background task keeps up to date, until it is idle or its last clone is dropped.
+/// A cached list of config entries. A background task refreshes it until it goes unused or its last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct List {
     rows: watch::Receiver<Rows>,

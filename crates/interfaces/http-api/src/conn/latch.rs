@@ -1,4 +1,4 @@
-//! A signal that is cheap to poll.
+//! A future wrapper that makes the shutdown signal cheap to poll repeatedly.
 
 use std::{
     pin::Pin,
@@ -18,7 +18,7 @@ pub(super) struct Latch<'a, F> {
     relay: Option<Arc<Relay>>,
 }
 
-/// The waker that the signal was last polled with.
+/// The waker given to a `Latch`'s inner future. It records each wakeup and forwards it to the polling task.
 struct Relay {
     woken: AtomicBool,
     task: Waker,

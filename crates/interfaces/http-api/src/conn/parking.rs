@@ -11,7 +11,7 @@ use std::borrow::Cow;
 
 /// A blocked request whose hyper connection has been dropped.
 pub(super) struct Parked<'a> {
-    /// See [`placeholder`].
+    /// A minimal stand-in for the parked request, so that hyper frames the response the same way; see [`placeholder`].
     pub(super) placeholder: Cow<'static, [u8]>,
     pub(super) handler: BoxFuture<'a, Outcome>,
 }

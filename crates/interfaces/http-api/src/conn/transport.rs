@@ -1,4 +1,4 @@
-//! The byte stream of a connection, which outlives the hyper connections that serve it.
+//! A client's byte stream. Several hyper `Connection` objects may serve it, one after another.
 
 use crate::accept::Io;
 use bytes::{Buf as _, Bytes};
@@ -128,7 +128,7 @@ impl AsyncWrite for Transport {
 /// The transport, borrowed by a hyper connection.
 pub(super) struct Lent<'a> {
     pub(super) transport: &'a mut Transport,
-    /// Set by a completed flush, and cleared by any other output operation. Hyper flushes only when its own buffer is empty.
+    /// Whether the last output operation was a completed flush, which implies that hyper's own write buffer was empty.
     pub(super) flushed: &'a AtomicBool,
     /// Set during a request that may never end. EOF then counts as a client disconnect.
     pub(super) open_ended: &'a AtomicBool,
@@ -155,7 +155,7 @@ impl AsyncRead for Lent<'_> {
         buf.put_slice(&unread[..n]);
         unread.advance(n);
         if unread.is_empty() {
-            // Frees the allocation.
+            // Replace the drained buffer to free its allocation.
             *unread = Bytes::new();
         }
         Poll::Ready(Ok(()))

@@ -57,7 +57,7 @@ fn add_default_tenancy(object: &mut Vec<u8>, tenancy: &Tenancy) {
     }
 }
 
-/// A listing of one namespace, or with `ns=*` of all namespaces of a partition.
+/// Plans an ACL list query for one namespace or, with `ns=*`, for all namespaces of a partition.
 pub(super) fn plan_list(ctx: &Ctx<'_>, query: AclQuery) -> Result<Read, HttpError> {
     let read = plan_read(ctx, query, Shape::Plain)?;
     Ok(Read { query: spanning(ctx, read.query), ..read })
@@ -67,7 +67,7 @@ pub(super) fn bad(what: &'static str) -> impl Fn(DecodeError) -> HttpError {
     move |e| HttpError::bad_request(format!("{what} decoding failed: {e}"))
 }
 
-/// Validates and lower-cases an ID; the error is Consul's index lookup error.
+/// Validates and lower-cases a UUID. For an invalid one, the message matches Consul's index lookup error.
 pub(super) fn uuid(id: &str, what: &str) -> Result<Str, HttpError> {
     if types::text::is_uuid(id) {
         return Ok(Str::from(id.to_lowercase()));

@@ -11,7 +11,7 @@ use types::{Str, Tenancy, event::UserEvent};
 /// Default and maximum wait time of a blocking event list.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// An event permission in the default partition covers all partitions.
+/// Whether the token has `level` access to the event `name`. A permission in the default partition covers all partitions.
 fn may(ctx: &Ctx<'_>, level: Level, partition: &Tenancy, name: &str) -> bool {
     [partition, &Tenancy::default()].into_iter().any(|scope| ctx.may(Resource::Event, level, scope, name))
 }

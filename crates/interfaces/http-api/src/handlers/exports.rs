@@ -121,7 +121,7 @@ async fn rows(
     }
 }
 
-/// Compiles the filter, which this agent applies instead of the servers.
+/// Takes the filter out of `options` and compiles it, so that this agent applies it instead of the servers.
 fn take_filter(
     options: &mut QueryOptions,
     shape: fn(&str) -> Option<Shape>,
@@ -141,7 +141,7 @@ fn named(texts: &[(&'static str, &str)]) -> Named {
     }
 }
 
-/// Omits empty values, and the default partition and namespace.
+/// Writes string fields to a JSON object, omitting empty values and a default partition or namespace.
 fn write_texts(row: &mut Object<'_>, texts: &[(&str, &str)]) {
     for &(key, value) in texts {
         if !matches!((key, value), (_, "") | ("Partition" | "Namespace", DEFAULT)) {

@@ -23,7 +23,7 @@ use types::{
 
 /// After this time, the diff algorithm settles for a non-minimal result.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(100);
-/// The index that selects the current version.
+/// The sentinel Raft index that selects a key's current version.
 const CURRENT: u64 = u64::MAX;
 
 type Handled<'a> = ReplyFuture<'a>;

@@ -1,4 +1,4 @@
-//! `/api/multicluster/v2/<kind>[/<name>]`: exports as resources.
+//! `/api/multicluster/v2/<kind>[/<name>]`: manages exported services through Consul's resource API.
 
 use super::common::{ReplyFuture, ask, unexpected};
 use crate::{

@@ -1,4 +1,4 @@
-//! `/v1/session/*`
+//! Handlers for `/v1/session/*`.
 
 use super::common::ReplyFuture;
 use crate::{

@@ -1,4 +1,4 @@
-//! `/v1/snapshot`
+//! Handlers for `/v1/snapshot`, which save and restore snapshots.
 
 mod unpack;
 
@@ -96,7 +96,7 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> ReplyFuture<'a> {
     })
 }
 
-/// The number of lost records, and a list of the reasons.
+/// Returns how many records of a Consul snapshot cannot be restored, and a bulleted list of the reasons.
 fn summary(losses: &[Loss]) -> (u64, String) {
     (losses.iter().map(|loss| loss.count).sum(), losses.iter().map(|loss| format!("\n- {loss}")).collect())
 }

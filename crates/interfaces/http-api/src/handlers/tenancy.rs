@@ -123,12 +123,12 @@ fn name(ctx: &Ctx<'_>, body: &str) -> Result<Str, HttpError> {
     }
 }
 
-/// The row as it was stored, with its indexes.
+/// Reads an object back after a write, to get its stored form and Raft indexes.
 pub(super) async fn stored(ctx: &Ctx<'_>, query: Query) -> Result<QueryResult, HttpError> {
     Ok(lookup(ctx, query).await?.result)
 }
 
-/// Reads back a row, from the primary datacenter if it has not been replicated yet.
+/// Reads back a partition or namespace after a write, from the primary datacenter if it has not been replicated here yet.
 async fn written(ctx: &Ctx<'_>, query: Query) -> Result<QueryResult, HttpError> {
     let (found, primary) = (lookup(ctx, query.clone()).await?, &ctx.config.primary_datacenter);
     let absent = matches!(&found.result, QueryResult::Namespaces(rows) if rows.is_empty())

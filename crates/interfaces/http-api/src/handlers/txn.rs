@@ -1,4 +1,4 @@
-//! `PUT /v1/txn`
+//! The handler for transactions, `PUT /v1/txn`.
 
 use super::common::ReplyFuture;
 use crate::{
@@ -46,7 +46,7 @@ fn values_fit(ctx: &Ctx<'_>, ops: &[TxnOp]) -> Result<(), HttpError> {
 
 async fn write(ctx: &Ctx<'_>, ops: Vec<TxnOp>) -> Result<Reply, HttpError> {
     let datacenter = ctx.datacenter();
-    // Node rows carry the name of the datacenter that they are in.
+    // The command includes the target datacenter's name, because node rows store it.
     let home = datacenter.clone().unwrap_or_else(|| ctx.config.datacenter.clone());
     let command = Command::Txn { datacenter: home.into(), ops };
     let (_index, answer) = ctx.server.submit.submit(datacenter.as_deref(), &ctx.token(), command).await?;

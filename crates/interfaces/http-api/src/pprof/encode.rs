@@ -11,7 +11,7 @@ pub(super) struct Profile {
     pub(super) unit: &'static str,
     /// Duration of the measurement; 0 for a snapshot.
     pub(super) duration_ns: u64,
-    /// Values by unique name.
+    /// The profile's samples as (name, value) pairs. Names are unique.
     pub(super) values: Vec<(String, u64)>,
 }
 
@@ -91,7 +91,7 @@ impl Profile {
             period: 1,
             ..proto::Profile::default()
         };
-        // ID 0 is reserved.
+        // Number from 1, because the pprof format reserves ID 0.
         for (id, (text, value)) in (1..).zip(&self.values) {
             let name = profile.string_table.len() as u64;
             profile.string_table.push(text.clone());
@@ -102,7 +102,7 @@ impl Profile {
         profile.encode_to_vec()
     }
 
-    /// One line per value, largest first.
+    /// Renders the profile as text, with one line per sample and the largest value first.
     pub(super) fn text(&self) -> String {
         let mut rows: Vec<&(String, u64)> = self.values.iter().collect();
         rows.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));

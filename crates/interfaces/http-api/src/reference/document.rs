@@ -89,7 +89,7 @@ fn describe(operation: &Operation<'_>, tag: &str) -> Value {
     out
 }
 
-/// The tag of an operation is the first word of its ID.
+/// Returns an operation's OpenAPI tag, which is the first word of its operation ID.
 fn tag(id: &str) -> &str {
     id.split('_').next().unwrap_or(id)
 }

@@ -9,7 +9,7 @@ use crate::{
     route::{BodyLimit, Handler, Needs, Owner, Route, Router, Target, Verb},
 };
 
-/// One method of a route.
+/// A row of the route table: one HTTP method of a route, with its ACL requirement and its handler.
 pub(super) struct Row {
     pub(super) route: &'static Route,
     pub(super) verb: Verb,
@@ -154,7 +154,7 @@ impl<'a> Operation<'a> {
         statuses
     }
 
-    /// The largest request body, as Markdown.
+    /// Describes the operation's limit on the request body size, in Markdown.
     pub(super) fn body_limit(&self) -> Option<String> {
         let defaults = HttpConfig::default();
         let Handler::Wait(_, limit) = self.row.handler else { return None };

@@ -1,4 +1,4 @@
-//! JSON schemas, from the type notation of the sources and from the shapes of config entries.
+//! Builds JSON schemas from the type expressions in the YAML sources, and from the field types of config entries.
 
 use super::{
     entry_fields,

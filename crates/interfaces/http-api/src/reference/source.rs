@@ -43,7 +43,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Ordered<T> {
     }
 }
 
-/// A line `type | description`.
+/// The type and description of a field or parameter, written `type | description` in the YAML sources.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct Typed {
@@ -89,7 +89,7 @@ pub(super) struct Object {
     pub(super) extends: Vec<String>,
 }
 
-/// How an operation waits for a change.
+/// The kind of blocking query that an operation supports.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Blocking {
@@ -108,7 +108,7 @@ pub(super) struct Described {
     pub(super) acl: Option<String>,
     pub(super) blocking: Option<Blocking>,
     pub(super) scope: Option<Vec<String>>,
-    /// Shared parameters, and groups of them.
+    /// The shared parameters and parameter groups from `common.yaml` that the operation accepts.
     #[serde(default)]
     pub(super) with: Vec<String>,
     #[serde(default)]
@@ -129,7 +129,7 @@ pub(super) struct Area {
     pub(super) objects: Ordered<Object>,
 }
 
-/// `common.yaml`.
+/// The shared definitions in `common.yaml`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Common {

@@ -1,4 +1,4 @@
-//! The HTTP server over mocks of its ports.
+//! Tests the HTTP server against a mock agent and a mock state store.
 
 mod common;
 mod network;

@@ -12,7 +12,7 @@ pub const DROP_IN: &str = "zz-praetor-cni.conf";
 /// CNI versions without plugin chaining. A runtime does not select them if the configuration offers a later version.
 const OBSOLETE: [&str; 2] = ["0.1.0", "0.2.0"];
 
-/// Why the plugin cannot join a network configuration.
+/// Why the CNI plugin cannot be chained into a node's network configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum Unchainable {
     /// The file is damaged, or is still being written.
@@ -26,7 +26,7 @@ pub enum Unchainable {
     Version(String),
 }
 
-/// A network configuration list.
+/// A CNI network configuration list (`.conflist`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Chain {

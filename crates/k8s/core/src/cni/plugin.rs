@@ -26,7 +26,7 @@ pub enum Code {
     Undecodable = 6,
     /// The configuration lacks a field.
     InvalidConfiguration = 7,
-    /// A mesh pod has lost some of its rules.
+    /// A mesh pod is missing some of its traffic redirection rules.
     NotRedirected = 100,
 }
 
@@ -72,11 +72,11 @@ pub enum Action {
     Print(Value),
     /// Notify the agent of the new pod, and print this result.
     Announce(Value),
-    /// Ask the agent whether a pod has lost rules.
+    /// Ask the CNI node agent whether the pod's redirection rules are intact.
     Verify {
         /// The path of the pod's network namespace.
         netns: String,
-        /// The version of the request.
+        /// The CNI specification version of the request.
         version: String,
     },
 }
@@ -144,7 +144,7 @@ impl Operation {
                 }
                 Ok(Action::Verify { netns: env(NETNS), version })
             }
-            // `ADD` works without the agent, and a failure would mark the whole node as not ready.
+            // `STATUS` does not check the node agent: `ADD` works without it, and a failure would mark the whole node as not ready.
             Self::Status => decoded?.validate("1.1.0", &[], env).map(|_| Action::Nothing),
             Self::Gc => decoded?.validate("1.1.0", &["CNI_PATH"], env).map(|_| Action::Nothing),
         }

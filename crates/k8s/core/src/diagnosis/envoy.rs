@@ -28,7 +28,7 @@ pub struct Summary {
     pub skipped: usize,
 }
 
-/// A cluster.
+/// A summary of an Envoy cluster.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
@@ -52,7 +52,7 @@ impl Cluster {
     }
 }
 
-/// An endpoint.
+/// A summary of an endpoint of an Envoy cluster.
 #[derive(Debug, Serialize)]
 pub struct Endpoint {
     /// The address and port.
@@ -65,7 +65,7 @@ pub struct Endpoint {
     pub status: String,
 }
 
-/// A listener.
+/// A summary of an Envoy listener.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Listener {
@@ -126,7 +126,7 @@ pub struct Secret {
     pub last_updated: String,
 }
 
-/// Narrows a [`Summary`].
+/// Criteria that select which resources of a [`Summary`] to show.
 #[derive(Debug, Default)]
 pub struct Filter {
     /// A substring of the full cluster name. Filters clusters and endpoints.

@@ -115,7 +115,7 @@ impl Fields<'_> {
     }
 }
 
-/// The user that the container runtime reports, which includes an image's `USER`.
+/// Returns the UID that the runtime reports for a container. Unlike the pod spec, it reflects the image's `USER`.
 fn running_user(pod: &Pod, container: &Container) -> Option<i64> {
     let status = pod.status.as_ref()?;
     let mut statuses = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();

@@ -1,4 +1,4 @@
-//! Predicts what a release would do with manifests, without a cluster.
+//! Predicts offline how a Helm release would handle the objects in Kubernetes manifests.
 
 pub use super::documents::{Manifest, NotAnObject, collect};
 
@@ -56,12 +56,12 @@ pub fn check(install: &Install, objects: &[Manifest]) -> Result<Vec<Verdict>, In
     Ok(objects.iter().filter_map(|object| checker.verdict(object)).collect())
 }
 
-/// An outcome with its detail, or the reason for a refusal.
+/// The predicted outcome for an object with an explanation, or the reason why the object would be rejected.
 type Prediction = Result<(Outcome, String), String>;
 
 struct Checker<'a> {
     install: &'a Install,
-    /// Set if Services are synced to the catalog.
+    /// The catalog sync settings; `None` unless Services are synced to the catalog.
     sync: Option<sync::Config>,
     services: Services,
     injector: Injector,
@@ -91,7 +91,7 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// Stores an object that the verdicts of workloads depend on.
+    /// Records an object, such as a Namespace, that affects the predictions for workloads.
     fn remember(&mut self, object: &'a Manifest) {
         let Manifest { namespace, name, .. } = object;
         match &object.content {

@@ -21,7 +21,7 @@ pub struct PodOwner {
 struct OwnerSpec {
     replicas: Option<u64>,
     template: PodTemplateSpec,
-    /// Set in a CronJob.
+    /// The Job template, which only a CronJob has.
     job_template: Option<JobTemplate>,
 }
 

@@ -62,7 +62,7 @@ pub struct Diagnoser<'a> {
 }
 
 impl<'a> Diagnoser<'a> {
-    /// `injector_created` is when the injector was installed, and `warnings` are core Events of type `Warning`.
+    /// Prepares to diagnose pods. `injector_created` is when the injector was installed; `warnings` are Events of type `Warning`.
     ///
     /// # Errors
     /// A chart value is invalid.

@@ -48,7 +48,7 @@ struct IngressListener {
     port: Option<i64>,
 }
 
-/// `Kind namespace/name`.
+/// Formats an object's identity as `Kind namespace/name`.
 fn describe(kind: &str, metadata: &ObjectMeta) -> String {
     let name = metadata.name.as_deref().unwrap_or_default();
     match &metadata.namespace {
@@ -161,7 +161,7 @@ pub fn gateway_name(gateway: &Pod) -> &str {
     Annotations(gateway.metadata.annotations.as_ref()).text("gateway-consul-service-name").unwrap_or_default()
 }
 
-/// Compares the ports of the Services that select an ingress gateway's pod with its listeners.
+/// Reports a mismatch between an ingress gateway's listener ports and the ports of the Services that select its pod.
 pub fn ingress_ports(gateway: &Pod, services: &[Value], listeners: &BTreeSet<u16>) -> Option<Finding> {
     let has_label = |(key, value): (&String, &String)| {
         gateway.metadata.labels.as_ref().and_then(|labels| labels.get(key)).is_some_and(|own| value == own)

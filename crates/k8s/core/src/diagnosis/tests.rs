@@ -307,7 +307,7 @@ fn a_service_that_selects_only_some_instances_is_a_warning() {
     let acls = Install { login: Some(Default::default()), ..install() };
     assert_says(&findings(&acls, json!({ "colour": "blue" })), &["Service front does not select pod green"]);
     assert!(findings(&acls, json!({ "app": "web" })).is_empty());
-    // Without ACLs, the pods get different service names.
+    // Without ACLs the pods register under different service names, so selecting only one of them causes no warning.
     assert!(findings(&install(), json!({ "colour": "blue" })).is_empty());
 }
 
@@ -333,7 +333,7 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
     let unreadable = State { ca_fingerprints: None, ..system() };
     assert_says(&findings(Some(unreadable), &pem("bmV3")), &["Error", "cannot read"]);
 
-    // An old sidecar keeps the CA that it was created with.
+    // A sidecar of an older version keeps the CA certificate that its pod was created with.
     assert_eq!(findings(None, &pem("b2xk")).len(), 1);
     assert_says(&findings(None, &pem("bmV3")), &["older version", "CA certificate is out of date"]);
 

@@ -34,7 +34,7 @@ pub(super) struct Policies<'a> {
     all: BTreeMap<&'a Key, Policy<'a>>,
     /// The oldest policy, by Service and port name. An empty port name means that the policy targets the whole Service.
     targets: BTreeMap<(Key, String), &'a Key>,
-    /// The Gateways with a route to each Service.
+    /// For each Service, the Gateways that have a route to it.
     users: BTreeMap<Key, BTreeSet<Key>>,
 }
 
@@ -87,7 +87,7 @@ impl<'a> Policies<'a> {
         })
     }
 
-    /// Sets the status of every policy, with one ancestor for each Gateway that uses a target.
+    /// Sets the status of every BackendTLSPolicy. Its `ancestors` are the Gateways that route to one of its target Services.
     pub(super) fn report(
         &self,
         classes: &Classes<'_>,

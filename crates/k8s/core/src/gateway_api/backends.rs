@@ -64,7 +64,7 @@ impl External {
     }
 }
 
-/// An item of a rule's `Services`.
+/// Builds a backend for the `Services` list of an `http-route` rule.
 pub(super) fn service(name: ServiceRef, port: Option<u32>) -> HttpService {
     HttpService { name, port: port.unwrap_or(0), ..HttpService::default() }
 }

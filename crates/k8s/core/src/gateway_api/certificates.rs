@@ -1,4 +1,4 @@
-//! The Secrets that a gateway presents to its clients and backends.
+//! Resolves the Secrets with the TLS certificates that a gateway presents to its clients and backends.
 
 use super::{
     entry,

@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use types::{Tenancy, entry::ConfigEntry, record::Map};
 
-/// One write.
+/// A planned write to a Kubernetes object or a config entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     /// Creates an object that is not in the snapshot. If it already exists, add it to the snapshot and plan again.
@@ -164,7 +164,7 @@ impl<'a> Desired<'a> {
         self.entries.contains(key)
     }
 
-    /// The objects of a deleted Gateway are left to the garbage collector, which honours `--cascade=orphan`.
+    /// Whether a live Gateway no longer needs `object`. Deleted Gateways are left to the GC, which honours `--cascade=orphan`.
     fn is_stale(&self, object: &Object) -> bool {
         let metadata = &object.metadata;
         let mut owners = metadata.owner_references.iter().filter_map(|owner| {

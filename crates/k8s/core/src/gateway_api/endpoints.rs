@@ -42,7 +42,7 @@ pub struct PodSummary {
 }
 
 impl PodSummary {
-    /// Reads a pod.
+    /// Extracts the fields of a pod that the gateway controller needs.
     pub fn of(pod: &Pod) -> Self {
         let annotations = Annotations(pod.metadata.annotations.as_ref());
         let live = pod.status.iter().filter(|s| !matches!(s.phase.as_deref(), Some("Succeeded" | "Failed")));
@@ -78,7 +78,7 @@ pub(super) struct Endpoint {
 }
 
 impl Slice {
-    /// Reads a slice. Endpoints without an IP address are left out.
+    /// Converts an EndpointSlice, skipping endpoints that have no IP address.
     pub fn of(slice: &EndpointSlice) -> Self {
         let name = slice.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/service-name"));
         let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
@@ -111,7 +111,7 @@ impl Slice {
     }
 }
 
-/// An IPv4-mapped address is read as IPv4, so that each address has one form.
+/// Parses an IP address. An IPv4-mapped IPv6 address becomes IPv4, so that equal addresses compare equal.
 pub(super) fn parse_address(text: &str) -> Option<IpAddr> {
     text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
 }

@@ -38,7 +38,7 @@ const NO_TIMEOUT: Nanos = Nanos(-1);
 pub(super) struct Filters<'a> {
     pub(super) request: HttpFilters,
     pub(super) response: HttpResponseFilters,
-    /// The path modifiers of `URLRewrite` and `RequestRedirect`, whose result depends on the match.
+    /// The path modifiers of `URLRewrite` and `RequestRedirect`, kept untranslated because their effect depends on each path match.
     rewritten_path: Option<&'a PathModifier>,
     redirected_path: Option<&'a PathModifier>,
     timeouts: RouteTimeoutFilter,
@@ -309,7 +309,7 @@ impl<'a> Filters<'a> {
             let per_try = Span(attempt.take().unwrap_or(0).max(0));
             set_once("perTryTimeout", &mut self.request.policy.retry.per_try_timeout, per_try)?;
         }
-        // Zero disables a timeout.
+        // Use the shorter of the two timeouts, ignoring a zero, which means "no timeout".
         let shortest = request.into_iter().chain(attempt).filter(|ns| *ns > 0).min();
         self.timeouts.request_timeout = Some(shortest.map_or(NO_TIMEOUT, Nanos));
         Ok(())

@@ -1,4 +1,4 @@
-//! A Gateway: whether it is accepted, and its status.
+//! Decides whether a Gateway is accepted, and computes its status.
 
 use super::{
     addresses,
@@ -27,7 +27,7 @@ const WORKLOAD_KINDS: [Kind; 3] = [Kind::ServiceAccount, Kind::Service, Kind::De
 /// The condition that a Gateway has only while it accepts clients without a valid certificate.
 const INSECURE: &str = "InsecureFrontendValidationMode";
 
-/// A Gateway of one of our classes.
+/// A Gateway whose GatewayClass this controller serves.
 pub(super) struct Gateway<'a> {
     pub(super) key: &'a Key,
     pub(super) object: &'a Object,
@@ -206,12 +206,12 @@ impl<'a> Gateway<'a> {
             .chain(self.backend_certificate.iter().flatten())
     }
 
-    /// The name of an entry that belongs to this Gateway. No Kubernetes name has an underscore, so it is unique.
+    /// Names a config entry of this Gateway as `<gateway>_<suffix>`. Kubernetes names have no underscore, so it cannot collide.
     pub(super) fn entry_name(&self, suffix: &str) -> String {
         format!("{}_{suffix}", self.key.name)
     }
 
-    /// Adds the Gateway's entries and objects, and sets its status.
+    /// Adds the Gateway's config entries and Kubernetes objects to the desired state, and sets its status.
     pub(super) fn build(&self, desired: &mut Desired<'_>, statuses: &mut Statuses<'_>) {
         // A Gateway that turns invalid stops serving, but keeps its pods and its load balancer's address.
         WORKLOAD_KINDS.into_iter().for_each(|kind| desired.keep(self.owned_key(kind)));

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Grants<'a> {
     /// ReferenceGrants by their own namespace and source namespace. Indexed because a shared backend may have one grant per route.
     index: BTreeMap<(&'a str, &'a str), Vec<&'a Grant>>,
-    /// The namespaces with a malformed grant, which permits nothing.
+    /// The namespaces that contain a malformed ReferenceGrant. Such a grant permits nothing.
     malformed: BTreeSet<&'a str>,
 }
 

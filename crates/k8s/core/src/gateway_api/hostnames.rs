@@ -11,7 +11,7 @@ pub(super) fn covers(outer: &str, inner: &str) -> bool {
         || outer.strip_prefix('*').is_some_and(|suffix| inner.ends_with(suffix))
 }
 
-/// The patterns that a route with the hostnames `route` serves on a listener.
+/// Intersects a listener's hostname with a route's hostnames, giving the patterns that the route serves on that listener.
 pub(super) fn intersect<'a>(listener: &'a str, route: &[&'a str]) -> Vec<&'a str> {
     if route.is_empty() {
         return vec![listener];
@@ -31,7 +31,7 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// `listeners` are the hostnames of the port's listeners.
+    /// Creates the scope of `pattern`, excluding any more specific hostname among the port's `listeners`.
     pub(super) fn new<'a>(pattern: &str, listeners: impl Iterator<Item = &'a str>) -> Self {
         let narrower = listeners.filter(|other| *other != pattern && covers(pattern, other));
         Self { pattern: pattern.to_owned(), excluded: narrower.map(str::to_owned).collect() }
@@ -56,7 +56,7 @@ impl Scope {
             let value = format!("(?i){}(?::[0-9]+)?", regex(&self.pattern));
             out.push(condition("regex", ":authority", &value));
         }
-        // One condition for each name, because the size of a regular expression is limited.
+        // Exclude each hostname with its own match condition, because one combined regex could exceed the size limit.
         for name in &self.excluded {
             if !self.excluded.iter().any(|wider| wider != name && covers(wider, name)) {
                 // Also exclude the name in any letter case, with a trailing dot or with a port.

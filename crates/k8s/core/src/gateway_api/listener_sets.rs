@@ -39,7 +39,7 @@ pub(super) fn parent(set: &Object) -> Option<Key> {
     Some(reference.target(Kind::Gateway, &set.key))
 }
 
-/// All ListenerSets in order of age.
+/// An index of all ListenerSets by parent Gateway, oldest first.
 #[derive(Default)]
 pub(super) struct Index<'a> {
     by_parent: BTreeMap<Key, Vec<&'a Object>>,

@@ -335,7 +335,7 @@ impl<'a> Listener<'a> {
         })
     }
 
-    /// The listener's item in the status of its `owner`. `pending` is why the Gateway's config entry is not in effect.
+    /// Builds this listener's item for `owner`'s `status.listeners`. `pending` says why the Gateway's config entry is not in effect.
     pub(super) fn status(
         &self,
         owner: &Object,

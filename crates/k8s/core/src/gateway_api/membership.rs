@@ -189,7 +189,7 @@ impl<'a> Membership<'a> {
                 all.extend(slice.target(port).map(|port| SocketAddr::new(endpoint.address, port)));
             }
         }
-        // A dual-stack Service lists each pod twice.
+        // A dual-stack Service lists each pod once per address family, so keep only the IPv4 addresses if there are any.
         let has_ipv4 = all.iter().any(SocketAddr::is_ipv4);
         all.iter().filter(|address| address.is_ipv4() == has_ipv4).map(SocketAddr::to_string).collect()
     }

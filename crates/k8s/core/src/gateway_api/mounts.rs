@@ -28,7 +28,7 @@ pub(super) fn annotations(certificates: &[&Certificate<'_>]) -> [(String, String
     ]
 }
 
-/// Sets `id` and `is_mounted` from the Deployment `object`.
+/// Sets each certificate's `id` and `is_mounted` from the volumes of the gateway's existing Deployment, `object`.
 pub(super) fn assign(object: &Object, mut claims: Vec<Claim<'_, '_>>) {
     let Ok(deployment) = object.content::<Deployment>() else { return };
     let volumes: BTreeMap<&str, &str> = (deployment.spec.template.spec.volumes.iter())

@@ -29,7 +29,7 @@ pub(super) fn admits(
     }
 }
 
-/// An unknown operator selects nothing.
+/// Whether `labels` satisfy the label selector. An expression with an unknown operator never matches.
 fn selects(selector: &LabelSelector, labels: &Labels) -> bool {
     let holds = |expression: &LabelSelectorRequirement| {
         let label = labels.get(&expression.key);

@@ -33,7 +33,7 @@ pub struct Object {
     pub(super) metadata: Metadata,
     pub(super) status: Status,
     body: Result<Body, Box<Malformed>>,
-    /// The whole object if a Gateway owns it, to detect edits of any applied field.
+    /// The object's full JSON, kept only for objects that a Gateway owns, to detect drift in any field that the controller applied.
     pub(super) manifest: Option<Value>,
 }
 

@@ -32,7 +32,7 @@ impl Port {
 }
 
 pub(super) struct Order {
-    /// The ports whose rules are written with priorities.
+    /// The gateway ports whose `http-route` rules are ordered by an explicit `Priority`.
     prioritized: BTreeSet<Port>,
     /// The ports whose listener is written with `RoutePriorities`.
     enabled: BTreeSet<Port>,

@@ -12,7 +12,7 @@ use types::entry::{HttpMatch, HttpNamedMatch, HttpPathMatch};
 /// Terminates a key so that it cannot be a prefix of another. This byte never occurs in UTF-8.
 const END: u8 = 0xff;
 
-/// A rule in a virtual host.
+/// A route rule of a virtual host, with the data that determines its precedence.
 pub(super) struct Ranked {
     /// The entry name and the rule's position in the entry, used as the tie-breaker.
     pub(super) place: (Rc<str>, usize),
@@ -132,7 +132,7 @@ struct Pairs {
 }
 
 impl Pairs {
-    /// A pair whose later rule has the greater rank.
+    /// Finds an inverted pair: two rules of which the later one has the higher precedence. Returns their positions.
     fn find_inverted(&self, rules: &[Ranked]) -> Option<(usize, usize)> {
         let (mut earlier, mut lowest) = (self.earlier.iter().copied().peekable(), None);
         self.later.iter().find_map(|&later| {

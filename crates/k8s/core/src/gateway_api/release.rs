@@ -30,7 +30,7 @@ pub struct MeshRoutes {
 }
 
 impl MeshRoutes {
-    /// The path of the chart value.
+    /// The key path of these settings in the Helm chart's values.
     pub const SECTION: &str = "connectInject.apiGateway.meshRoutes";
 }
 
@@ -148,7 +148,7 @@ struct ClassValues {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct MetricsValues {
-    /// A boolean, or `-` for the global setting.
+    /// Whether gateway metrics are enabled: a boolean, or `-` to inherit the chart's global setting.
     enabled: Value,
     port: Value,
     path: Option<String>,

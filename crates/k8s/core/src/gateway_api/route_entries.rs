@@ -25,7 +25,7 @@ use types::{
     },
 };
 
-/// The TCPRoute or TLSRoute that is served, by Gateway, port and server name.
+/// Maps each (Gateway, port, SNI name) to the one TCPRoute or TLSRoute that serves it.
 pub(super) type TcpRoutes<'a> = BTreeMap<(Key, u16, String), &'a Key>;
 
 impl<'a> Route<'a> {
@@ -122,7 +122,7 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// The backends and mirrors in the mesh, separated by commas.
+    /// Returns the comma-separated names of the mesh services that the route uses as backends or mirrors.
     fn mesh_services(&self) -> String {
         let all = self.rules.rules.iter().flat_map(|rule| service_config::api_gateway::backends(&rule.entry));
         let names: BTreeSet<_> = all.filter(|to| !to.namespace.is_empty()).map(|to| to.name).collect();

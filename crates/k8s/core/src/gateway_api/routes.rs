@@ -24,7 +24,7 @@ use super::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The conditions of a route for some of its parent references.
+/// Parent references of a route, each with the status conditions to report for it.
 type Reports<'a> = Vec<(&'a Reference, [Condition; 3])>;
 
 pub(super) struct Route<'a> {

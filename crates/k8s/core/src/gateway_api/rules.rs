@@ -31,7 +31,7 @@ pub(super) enum Callers {
 /// The rules of a route in the shape of an `http-route` entry, independent of any Gateway.
 #[derive(Default)]
 pub(super) struct Rules {
-    /// One rule for each match.
+    /// The translated rules: each match of a Gateway API rule becomes a rule of its own.
     pub(super) rules: Vec<Rule>,
     /// Why the route is not accepted. If set, no rule has `Services`.
     pub(super) rejected: Option<Problem>,

@@ -26,10 +26,10 @@ pub const CLUSTER_IP_META: &str = "k8s-cluster-ip";
 
 const KINDS: [Kind; 2] = [Kind::HTTPRoute, Kind::GRPCRoute];
 
-/// The conditions of each route's references to Services.
+/// For each route, its parent references to Services and the status conditions to report for them.
 pub(super) type Reports<'a> = BTreeMap<&'a Key, Vec<(&'a Reference, [Condition; 3])>>;
 
-/// A route with its valid references to one Service.
+/// A route, with those of its `parentRefs` that validly attach it to one Service.
 struct Attached<'a> {
     key: &'a Key,
     references: Vec<&'a Reference>,

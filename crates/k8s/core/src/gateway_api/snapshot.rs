@@ -24,10 +24,10 @@ pub enum Instances {
     Missing(Vec<String>),
 }
 
-/// Everything that a plan depends on.
+/// The observed state of Kubernetes and Consul, from which the gateway controller plans its writes.
 #[derive(Debug, Default)]
 pub struct Snapshot {
-    /// The kinds that the cluster serves.
+    /// The resource kinds that the Kubernetes API server offers.
     pub served: BTreeSet<Kind>,
     /// The objects of all served kinds.
     pub objects: BTreeMap<Key, Arc<Object>>,
@@ -41,7 +41,7 @@ pub struct Snapshot {
     pub mesh_names: BTreeMap<MeshName, bool>,
     /// The catalog lookup result for each item in an earlier plan's `unread_instances`.
     pub instances: BTreeMap<(MeshName, IpAddr), Instances>,
-    /// The errors of the latest writes.
+    /// The error message for each object or config entry whose last write failed.
     pub failures: BTreeMap<Target, String>,
 }
 

@@ -59,7 +59,7 @@ pub(super) enum Hold {
 /// Decides whether stored entries must be preserved. An entry is always preserved while the state of a relevant CRD is unknown.
 pub(super) struct Sources<'a> {
     snapshot: &'a Snapshot,
-    /// The kinds whose CRD was needed and is not in the snapshot.
+    /// The kinds whose CustomResourceDefinition the planner needed to inspect, but which the snapshot does not include.
     pub(super) unread: BTreeSet<Kind>,
     holds: BTreeMap<Key, Hold>,
 }

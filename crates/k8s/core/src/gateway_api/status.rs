@@ -63,7 +63,7 @@ impl Condition {
         ]
     }
 
-    /// The `Accepted` condition of an object that can be accepted although a part of it is invalid.
+    /// Builds the `Accepted` condition. `refused` rejects the object; `in_part` is a problem that leaves it accepted.
     pub(super) fn accepted(refused: Option<&Problem>, in_part: Option<&Problem>) -> Self {
         match (refused, in_part) {
             (None, Some(problem)) => Self::new("Accepted", true, problem.reason, &problem.message),
@@ -112,7 +112,7 @@ impl<'a> Statuses<'a> {
         all
     }
 
-    /// A status with only the updated top-level conditions of `object`.
+    /// Builds a status for `object` that contains only its top-level conditions, updated with `new`.
     pub(super) fn with_conditions(&self, object: &Object, new: &[Condition]) -> Status {
         let conditions = self.conditions(object, object.status.conditions.as_deref(), new);
         Status { conditions: Some(conditions), ..Status::default() }

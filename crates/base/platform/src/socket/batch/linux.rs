@@ -54,7 +54,7 @@ impl Peer {
     }
 }
 
-/// Buffers for one call.
+/// The receive buffers for one `recvmmsg` call.
 pub struct Batch {
     packets: Box<[[u8; PACKET_BYTES_MAX]]>,
     lens: [usize; BATCH],
@@ -152,7 +152,7 @@ fn send_now(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result<usize
     let (mut iovs, mut headers): ([libc::iovec; BATCH], [libc::mmsghdr; BATCH]) =
         unsafe { (mem::zeroed(), mem::zeroed()) };
     for (i, (peer, bytes)) in responses.iter().enumerate().take(n) {
-        // The kernel only reads through these pointers.
+        // Casting to mutable pointers is sound, because the kernel only reads these buffers when sending.
         iovs[i] = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         let header = &mut headers[i].msg_hdr;
         header.msg_iov = &raw mut iovs[i];

@@ -1,4 +1,4 @@
-//! One system call for each datagram.
+//! The portable fallback for batched UDP I/O, which makes one system call per datagram.
 
 use super::{BATCH, PACKET_BYTES_MAX};
 use crate::socket::is_truncated;
@@ -19,7 +19,7 @@ impl Peer {
     }
 }
 
-/// The datagrams of one call.
+/// A batch of received datagrams, each with its sender.
 #[derive(Default)]
 pub struct Batch(Vec<(Peer, Vec<u8>)>);
 

@@ -11,18 +11,18 @@ use tokio::net::{
 pub struct Liveness(());
 
 impl Liveness {
-    /// Wraps a connection.
+    /// Wraps a connection without monitoring it, which this platform does not support.
     pub fn monitor(self: &Arc<Self>, stream: TcpStream) -> MonitoredStream {
         MonitoredStream(stream)
     }
 
-    /// Never returns, and reports no peer.
+    /// A stub for the monitoring loop: it never returns and never reports an unresponsive peer.
     pub async fn run(self: Arc<Self>, _overdue: impl Fn(&BTreeSet<SocketAddr>)) {
         std::future::pending::<()>().await;
     }
 }
 
-/// A connection.
+/// A plain TCP stream, because this platform has no liveness monitoring.
 pub struct MonitoredStream(TcpStream);
 
 impl MonitoredStream {
@@ -49,7 +49,7 @@ impl Deref for MonitoredStream {
 pub struct SendQueue(std::convert::Infallible);
 
 impl SendQueue {
-    /// The bytes that a reset would discard.
+    /// Returns the number of bytes in the send queue, which a TCP reset would discard.
     pub fn bytes(&self) -> u64 {
         match self.0 {}
     }

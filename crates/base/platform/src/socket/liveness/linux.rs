@@ -31,7 +31,7 @@ const ACK_TIMEOUT_MS: u32 = 2000;
 /// `tcpi_state` after a reset or a complete close.
 const CLOSED: u8 = 7;
 
-/// The descriptors of all [`MonitoredStream`]s.
+/// The monitor for dead TCP peers. It holds the file descriptors of all [`MonitoredStream`]s.
 #[derive(Default, Debug)]
 pub struct Liveness(Mutex<BTreeSet<RawFd>>);
 
@@ -99,7 +99,7 @@ fn reset_if_dead(descriptor: BorrowedFd<'_>, info: &libc::tcp_info) -> io::Resul
     let limit =
         socket.tcp_keepalive_time()? + socket.tcp_keepalive_interval()? * socket.tcp_keepalive_retries()?;
     if Duration::from_millis(silence_ms.into()) >= limit {
-        // Unlike a shutdown, this wakes the reader with an error.
+        // Reset the connection by connecting to `AF_UNSPEC`. Unlike `shutdown`, this wakes the reader with an error.
         rustix::net::connect_unspec(descriptor)?;
     }
     Ok(())

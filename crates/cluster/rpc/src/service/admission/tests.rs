@@ -15,7 +15,7 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Stores an entry that allows one read and one write in 100 s.
+/// Stores a `control-plane-request-limit` entry that allows one read and one write per 100 s.
 async fn limit(service: &crate::Service, mode: &str) {
     let rates = RequestRates { read_rate: Decimal(100), write_rate: Decimal(100), ..Default::default() };
     let limit = RequestLimit { mode: mode.into(), rates, ..RequestLimit::default() };

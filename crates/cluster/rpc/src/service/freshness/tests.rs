@@ -61,7 +61,7 @@ async fn a_stale_read_gets_the_data_or_an_error() {
     assert!(
         empty.query_now(&key(), &stale(None)).is_none() && empty.version_now(&key(), &stale(None)).is_none()
     );
-    // A starting server first waits for a state of its own.
+    // During its startup period, an empty server holds the read while it waits for its own copy of the state.
     assert!(Instant::now() < empty.startup_end);
     assert_eq!(finds(&empty, None).await, Ok(true));
     assert!(Instant::now() >= empty.startup_end);

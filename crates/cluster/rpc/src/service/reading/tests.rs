@@ -105,7 +105,7 @@ async fn parked_reads_hold_no_rows_and_return_them_at_their_deadline() {
     let QueryResult::Kv(Some(row)) = &first.result else { panic!("{first:?}") };
     let (mut parked, mut references) = (Vec::new(), Vec::new());
     for n in 0..3 {
-        // Reads of different versions do not share their result.
+        // Write another key first, so that each read sees a new version of the state and cannot share an earlier read's result.
         server.submit(None, &token, put("other", n)).await.unwrap();
         let mut read = server.query(key("k"), QueryOptions { min_index, ..of_dc1() });
         assert!(tokio::time::timeout(Duration::from_secs(1), &mut read).await.is_err());

@@ -85,7 +85,7 @@ mod tests {
     }
 
     impl Leader {
-        /// Submits all chunks. `path` gives each request's delay in milliseconds, or its failure.
+        /// Submits all chunks. `path` simulates the network: it returns each request's delay in milliseconds, or an error.
         async fn restore(
             &self,
             path: impl Fn(u32) -> Result<u32, RequestError>,

@@ -25,7 +25,7 @@ use types::{
     kv_replica::ReplicaOp,
 };
 
-/// The format of [`Command::renewed`].
+/// The format version required by the commands that [`Command::renewed`] upgrades from format 1.
 const RENEWED_FORMAT: u8 = 2;
 
 /// What the leader proposes for one write.
@@ -39,7 +39,7 @@ pub(super) struct Prepared {
 }
 
 impl Service {
-    /// Submits a write that arrived on the server port from an agent of `format`.
+    /// Submits a write that arrived over RPC from an agent whose format version is `format`.
     pub(in crate::service) async fn on_arrival(
         &self,
         datacenter: Option<Str>,

@@ -1,4 +1,4 @@
-//! Which datacenter applies a write.
+//! Decides which datacenter applies a write.
 
 use super::Write;
 use crate::{
@@ -9,11 +9,11 @@ use std::sync::Arc;
 use types::{RequestError, acl::AclCommand, command::Command};
 
 pub(super) enum Route {
-    /// This datacenter.
+    /// Apply the write in this datacenter.
     Local,
     /// Another datacenter.
     Remote(Arc<Remote>),
-    /// The primary, or else this secondary: see [`Service::write_in_primary`].
+    /// Try the primary datacenter first. [`Service::write_in_primary`] lists the cases in which this secondary applies the write.
     PrimaryFirst,
 }
 

@@ -15,11 +15,11 @@ const SEND_BUFFER: usize = 4 << 20;
 
 /// A link whose connections share the bandwidth in each direction.
 pub(in crate::service) struct Line {
-    /// Bytes per second; nothing passes at zero.
+    /// The simulated link's bandwidth in bytes per second; zero blocks all traffic.
     pub rate: watch::Sender<usize>,
     /// One-way latency.
     pub latency: Mutex<Duration>,
-    /// Whether the server refuses the offer of fragments, like one of an earlier release.
+    /// Whether the server acts like an earlier release, and declines to use message fragmentation.
     is_older: bool,
     directions: [tokio::sync::Mutex<()>; 2],
     pumps: Mutex<JoinSet<io::Result<()>>>,

@@ -16,10 +16,10 @@ use std::{
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 
 pub(super) const PREFACE_BYTES: usize = 24;
-/// Holds the original `:path`. A client's own header of this name is dropped.
+/// The internal header that carries a request's original `:path`. A client's own header of this name is dropped.
 pub(super) const TARGET_HEADER: &str = "praetor-target";
 
-// RFC 9113, sections 4.1, 6.2 and 6.10.
+// HTTP/2 framing constants, from RFC 9113, sections 4.1, 6.2 and 6.10.
 const FRAME_HEADER_BYTES: usize = 9;
 const PAYLOAD_BYTES: usize = 1 << 14;
 const PRIORITY_BYTES: usize = 5;

@@ -61,7 +61,7 @@ pub(super) fn synthetic(grants: &types::acl::AclGrants) -> Vec<AclPolicy> {
 }
 
 fn synthetic_policy(rules: String, datacenters: Vec<Str>) -> AclPolicy {
-    // Fixed seeds give equal rules the same ID.
+    // Hash with fixed seeds, so that the same rules always yield the same policy ID.
     let id = format!("{:016x}", ahash::RandomState::with_seeds(1, 2, 3, 4).hash_one(&rules));
     AclPolicy {
         name: Str::from(format!("synthetic-policy-{id}")),

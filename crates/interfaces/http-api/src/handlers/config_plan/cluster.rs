@@ -85,7 +85,7 @@ pub(super) async fn entries(
     Ok(cluster)
 }
 
-/// The partitions of an entry, its targets and its callers.
+/// Returns the partitions that a config entry involves: its own, and those of the target and source services that it names.
 fn partitions(entry: &ConfigEntry) -> BTreeSet<Str> {
     let callers: Vec<&Str> = match &entry.body {
         EntryBody::ServiceIntentions(body) => body.sources.iter().map(|source| &source.partition).collect(),

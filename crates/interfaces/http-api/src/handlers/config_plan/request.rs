@@ -1,4 +1,4 @@
-//! The body of a request for a plan.
+//! Decodes the request body of `/v1/config-plan`.
 
 use crate::error::HttpError;
 use api::entry::older_clients::{self, FIELDS_KEY};

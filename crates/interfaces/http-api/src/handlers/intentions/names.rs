@@ -1,4 +1,4 @@
-//! Sources and destinations in query parameters.
+//! Parses the source and destination of an intention from query parameters.
 
 use crate::{context::Ctx, error::HttpError};
 use entries::intentions::Pair;
@@ -42,7 +42,7 @@ pub(super) fn required<'a>(ctx: &'a Ctx<'_>, parameter: &str) -> Result<&'a str,
     }
 }
 
-/// The source and destination of a request.
+/// Parses the `source` and `destination` query parameters of an intention request.
 pub(super) fn pair(ctx: &Ctx<'_>) -> Result<Pair, HttpError> {
     let (written, destination) = (required(ctx, "source")?, required(ctx, "destination")?);
     let split = |prefix| written.strip_prefix(prefix).map(|rest| rest.split_once('/').unwrap_or((rest, "")));

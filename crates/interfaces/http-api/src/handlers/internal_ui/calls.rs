@@ -48,7 +48,7 @@ pub(super) struct Mesh {
     pub(super) calls: BTreeMap<(Str, Str), CallReason>,
     /// `service-intentions` entries by case-folded destination name.
     intentions: BTreeMap<Str, Arc<ConfigEntry>>,
-    /// The `*/*` entry of the partition.
+    /// The partition's `service-intentions` entry for the wildcard destination `*/*`.
     wildcard: Option<Arc<ConfigEntry>>,
     tenancy: Tenancy,
     pub(super) default_allow: bool,

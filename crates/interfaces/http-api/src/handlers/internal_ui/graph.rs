@@ -20,7 +20,7 @@ use types::{
     record::{CheckServiceNode, ServiceKind, status},
 };
 
-/// The entries that the graph needs from its own namespace, besides intentions.
+/// The kinds of config entries, besides intentions, that the service graph reads from its own namespace.
 pub(super) const KINDS: [EntryKind; 5] = [
     EntryKind::ProxyDefaults,
     EntryKind::ServiceDefaults,
@@ -29,7 +29,7 @@ pub(super) const KINDS: [EntryKind; 5] = [
     EntryKind::ServiceResolver,
 ];
 
-/// The entries that may attach to a gateway from any namespace.
+/// The kinds of route entries, which may attach to an API gateway from any namespace.
 pub(super) const ROUTE_KINDS: [EntryKind; 2] = [EntryKind::HttpRoute, EntryKind::TcpRoute];
 
 /// The inputs of the service graph.
@@ -75,7 +75,7 @@ impl Graph<'_> {
         (edges, drawing)
     }
 
-    /// The destinations of sidecars and ingress gateways.
+    /// Returns the graph's edges from sidecars and ingress gateways, as (caller, destination, reason).
     fn service_routes(&self, routes: &Routes<'_>) -> Vec<(Str, Leaf, CallReason)> {
         let mut out = Vec::new();
         let upstreams = self.upstreams();
@@ -117,7 +117,7 @@ impl Graph<'_> {
         for instance in instances {
             versions.entry(instance.version()).or_default().push(instance);
         }
-        // A subset that selects exactly one version is drawn as that version.
+        // If a resolver subset selects exactly the instances of one version, the graph shows it as that version.
         let (mut aliases, mut subsets) = (BTreeMap::new(), Vec::new());
         for (subset, settings) in view.resolver(name).iter().flat_map(|resolver| &resolver.subsets) {
             let filter = Filter::<CheckServiceNode>::compile(&settings.filter).ok();
@@ -175,7 +175,7 @@ impl Graph<'_> {
         found
     }
 
-    /// The destinations of this namespace's API gateways.
+    /// Returns the graph's edges from this namespace's API gateways, as (gateway, destination, reason).
     fn gateway_routes(&self, routes: &mut Routes<'_>) -> Vec<(Str, Leaf, CallReason)> {
         let mut out = Vec::new();
         for entry in self.entries {

@@ -25,7 +25,7 @@ pub struct MockAgent {
     pub calls: Mutex<Vec<String>>,
     pub pools: Mutex<Vec<KeyringPool>>,
     pub fired: Mutex<Vec<Arc<UserEvent>>>,
-    /// Rules by secret; other tokens do not exist.
+    /// The ACL rules of each known token, by secret ID. Any other token is treated as nonexistent.
     pub rules: Mutex<BTreeMap<String, String>>,
     /// Rate limit checks, audit records and measurements, in order; `None` turns recording and the audit log off.
     pub accounted: Mutex<Option<Vec<String>>>,

@@ -216,7 +216,7 @@ impl TestResponse {
     }
 }
 
-/// A connection.
+/// A minimal HTTP client on one raw TCP connection.
 pub struct Client {
     pub stream: TcpStream,
     buffer: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Summarises the plans in the built-in proxy's `/config_dump`, in Envoy's terms.
+//! Summarises the built-in proxy's `/config_dump` in terms of the equivalent Envoy resources.
 
 use super::{
     Cluster, Endpoint, FilterChain, Listener, Route, Secret, Summary,

@@ -54,7 +54,7 @@ structs! {
     }
 }
 
-/// A quantity, which a manifest may write as a number.
+/// A Kubernetes resource quantity, which a manifest may write as a string or as a number.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(untagged, expecting = "expected a quantity such as 100m or 128Mi")]
 pub(in crate::gateway_api) enum Amount {

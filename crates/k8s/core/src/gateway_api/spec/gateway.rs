@@ -57,7 +57,7 @@ structs! {
         mode: TlsMode,
         certificate_refs: Vec<Reference>,
         options: Labels,
-        /// Only in Gateway API versions before 1.4.
+        /// Per-listener validation of client certificates. This field exists only in Gateway API versions before 1.4.
         frontend_validation: Option<ClientValidation>,
     }
 

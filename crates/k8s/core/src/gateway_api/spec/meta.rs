@@ -13,7 +13,7 @@ structs! {
         uid: String,
         resource_version: Option<String>,
         generation: i64,
-        /// RFC 3339 in UTC, so it sorts as text.
+        /// The creation time as RFC 3339 in UTC, so that string order is chronological order.
         creation_timestamp: String,
         deletion_timestamp: Option<String>,
         labels: Labels,

@@ -44,7 +44,7 @@ structs! {
         access: Option<Vec<IntentionPermission>>,
     }
 
-    /// A RouteAuthFilter, or a part of a GatewayPolicy.
+    /// The JWT requirements of a RouteAuthFilter or a GatewayPolicy.
     #[serde(default, deny_unknown_fields)]
     struct Authentication {
         jwt: Jwt,

@@ -16,7 +16,7 @@ impl World {
         world
     }
 
-    /// Replaces the slice of `edge/web`, whose ports have the targets 8080 and 8081.
+    /// Replaces the EndpointSlice of the Service `edge/web`, whose target ports are 8080 and 8081.
     pub(super) fn slice(&mut self, endpoints: Value) {
         let slice = json!({
             "metadata": { "namespace": "edge", "labels": { "kubernetes.io/service-name": "web" } },
@@ -53,7 +53,7 @@ impl World {
         pem
     }
 
-    /// Adds a policy with the hostname `NAME.test`, and returns its `validation`.
+    /// Adds a BackendTLSPolicy with the hostname `<name>.test`, and returns its `validation` block for editing.
     pub(super) fn tls_policy(&mut self, name: &str, section: Option<&str>) -> &mut Value {
         let spec = json!({
             "targetRefs": [{ "group": "", "kind": "Service", "name": "web", "sectionName": section }],

@@ -1,4 +1,4 @@
-//! Objects that are deleted with their CRD.
+//! Tests what happens when Gateway API objects disappear because their CRD is deleted.
 
 use super::*;
 use crate::model;
@@ -133,7 +133,7 @@ fn no_entry_is_lost_in_the_model() {
                     world.snapshot.crds.insert(kind, Crd::Removed);
                 }
                 _ => {
-                    // The garbage collector removes the objects of a Gateway.
+                    // Simulate the Kubernetes garbage collector, which removes the objects that a deleted Gateway owned.
                     world.delete_all(Kind::Deployment);
                     world.delete_all(Kind::ServiceAccount);
                     world.snapshot.objects.remove(&key(Kind::Service, "edge/gw"));

@@ -126,7 +126,7 @@ fn a_set_takes_no_hostname_from_a_listener_that_excludes_its_namespace() {
 
 #[test]
 fn a_set_presents_no_certificate_for_a_hostname_of_the_gateway() {
-    // The certificate is for www.example.com.
+    // The test certificate is for www.example.com, so it conflicts only if the Gateway's own listener has that hostname.
     for (hostname, expected) in [("www.example.com", "False HostnameConflict"), ("own.test", "True Accepted")]
     {
         let mut world = shared(with_secret("l", hostname, json!({ "name": "www" })));

@@ -69,7 +69,7 @@ impl ServiceLocation {
     }
 }
 
-/// A destination of calls.
+/// The service and subset that a call finally reaches after routing.
 #[derive(Clone, Default)]
 pub(crate) struct Leaf {
     pub(crate) service: Str,
@@ -199,7 +199,7 @@ impl<'a> Routes<'a> {
         self.marks.iter().map(|(service, marks)| (service.as_str(), json!(marks))).collect()
     }
 
-    /// The destinations of calls to a service of this namespace.
+    /// Returns the final destinations, after routing, of calls to `service` in this namespace.
     pub(super) fn leaves(&self, service: &str) -> Vec<Leaf> {
         self.routed
             .get(&fold(service))
