@@ -36,7 +36,7 @@ export class Failure extends Error {
     super(`${what}: ${status ? `${status} ` : ''}${text}${grant && `\nRequired ACL rule: ${grant}`}`);
     this.status = status;
     this.text = text;
-    /** Whether the request failed because its ACL token has expired or was deleted. */
+    /** Whether the request failed because the login's ACL token has expired or was deleted. */
     this.expired = false;
   }
 }

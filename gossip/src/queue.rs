@@ -72,7 +72,7 @@ impl Queue {
         &mut self.by_sends[sends]
     }
 
-    /// Appends queued messages to `out`, up to `limit` bytes, and returns their count. A message expires after `transmissions` sends.
+    /// Appends messages while `out` stays within `limit` bytes, and returns their count. Each expires after `transmissions` sends.
     pub(crate) fn fill(&mut self, out: &mut Vec<u8>, limit: usize, transmissions: u8) -> u16 {
         let (mut taken, mut skipped) = (Vec::new(), Vec::new());
         for (sends, level) in self.by_sends.iter_mut().enumerate() {

@@ -14,7 +14,7 @@ from harness import Api, Cluster, execute, until
 
 
 class Outside:
-    """A simulated VM outside Kubernetes. Its processes run on the host, share a directory and stop when `stack` closes."""
+    """A simulated VM at the lab's host address. Its processes share a working directory and stop when `stack` closes."""
 
     def __init__(self, cluster: Cluster, stack: contextlib.ExitStack) -> None:
         self.cluster = cluster

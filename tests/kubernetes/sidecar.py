@@ -181,7 +181,7 @@ class Pod:
         self.d.processes[self.name].send_signal(signal.SIGTERM)
 
     def exit_status(self, timeout: float = 20) -> int:
-        """Waits for the sidecar to exit. The default timeout is shorter than the pod's 30 s grace period."""
+        """Waits for the sidecar to exit. The default timeout is shorter than its 30 s shutdown grace period."""
         return self.d.processes[self.name].wait(timeout)
 
 

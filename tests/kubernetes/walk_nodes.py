@@ -38,7 +38,7 @@ def upgrade_and_roll_back(site: Site) -> None:
 
         until("the gateway's pods are replaced", is_replaced)
 
-    # Upgrades and rolls back. Writes may fail, because 0.2.0 servers exit while their Service still routes to them.
+    # Writes may fail during the upgrade, because 0.2.0 servers exit while their Service still routes to them.
     with site.measure("`helm upgrade`, and a restart of the application", writes=math.inf):
         release.install(VALUES)
         replaces_the_gateway(is_old=False)

@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-/// Unpacks packages and their dependencies from the host's APT sources. Returns a root under `scratch` that `dpkg-query` can read.
+/// Downloads packages and their dependencies from the host's APT sources. Returns a root under `scratch` that `dpkg-query` can read.
 pub(super) fn unpack(scratch: &Path, architecture: &str, packages: &[&str]) -> Result<PathBuf> {
     let state = Tree::new(scratch.join("apt"))?;
     state.write("status", 0o644, "")?;
