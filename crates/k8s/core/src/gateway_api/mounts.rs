@@ -28,7 +28,7 @@ pub(super) fn annotations(certificates: &[&Certificate<'_>]) -> [(String, String
     ]
 }
 
-/// Sets each certificate's `id` and `is_mounted` from the volumes of the gateway's existing Deployment, `object`.
+/// Sets each certificate's `id` and `is_mounted` from the volumes and rollout state of the gateway's Deployment, `object`.
 pub(super) fn assign(object: &Object, mut claims: Vec<Claim<'_, '_>>) {
     let Ok(deployment) = object.content::<Deployment>() else { return };
     let volumes: BTreeMap<&str, &str> = (deployment.spec.template.spec.volumes.iter())
