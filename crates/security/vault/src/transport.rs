@@ -60,7 +60,7 @@ impl Transport {
         Self { server, host_cas, pool: Mutex::default(), in_flight: Semaphore::new(REQUESTS_MAX) }
     }
 
-    /// Sends a request and returns the response body. `token` and `secrets` are redacted from errors. The caller sets the deadline.
+    /// Sends a request and returns the body on success. `token` and `secrets` are redacted from errors. The caller sets the deadline.
     pub(crate) async fn send(
         &self,
         request: &Request<'_>,

@@ -90,7 +90,7 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// Services and subsets that should have instances, each with the findings to report if it has no instances.
     pub targets: BTreeMap<Target, Vec<Finding>>,
-    /// The names that the entries refer to, by kind of referent. [`Referent::missing`] checks that they exist.
+    /// The names besides `targets` that the entries refer to, by kind. [`Referent::missing`] checks that they exist.
     pub references: BTreeMap<Referent, References>,
 }
 

@@ -23,7 +23,7 @@ pub struct Access {
     pub rules: Vec<Rule>,
 }
 
-/// The access rule that corresponds to one intention.
+/// An access rule: a set of callers, and the decision for their calls.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {

@@ -52,7 +52,7 @@ plans! {
 
     /// A path rewrite.
     pub enum PathRewrite {
-        /// Replaces the path prefix that the route matched.
+        /// Replaces the part of the path that the route matched.
         Prefix(Str),
         /// Replaces each match of the regular expression in the path. The query is preserved.
         Regex(Pattern<true>, Str),

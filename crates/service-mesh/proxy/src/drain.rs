@@ -5,11 +5,11 @@ use proxy_plan::{Direction, Listener};
 /// The kind of client that a listener serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
-    /// A sidecar's listener for inbound calls to its service.
+    /// A sidecar's inbound listener: the public listener, or the listener of an exposed path.
     Inbound,
     /// A sidecar's listener for its own application's calls to upstreams.
     Upstream,
-    /// A gateway's listener, or a listener for probes or metrics scrapers.
+    /// A gateway's listener, or the proxy's own readiness or metrics listener.
     Other,
 }
 
