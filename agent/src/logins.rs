@@ -72,7 +72,6 @@ impl State for ServerState<'_> {
     }
 }
 
-/// Builds the bearer token for an AWS IAM login from this machine.
 pub(crate) fn aws_bearer_token(login: &cli::AwsLogin) -> Result<String, String> {
     let login = auth_methods::AwsLogin {
         access_key_id: login.access_key_id.clone(),

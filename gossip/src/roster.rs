@@ -399,7 +399,6 @@ impl Roster {
         }
     }
 
-    /// Marks a failed member as left.
     pub(crate) fn mark_left(&mut self, id: &NodeId) {
         if self.run(id).is_some_and(|n| !n.active && !n.left)
             && let Some(node) = self.nodes.get_mut(&id.key())

@@ -33,7 +33,6 @@ pub(crate) enum Update<T> {
 }
 
 impl<T: PartialEq> Update<T> {
-    /// Whether this update may have changed the cache's contents.
     pub(crate) fn is_change(&self) -> bool {
         match self {
             Self::Listed { .. } => true,

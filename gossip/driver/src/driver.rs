@@ -34,7 +34,6 @@ pub(crate) const STREAM_LIMIT: Duration = Duration::from_secs(10);
 const STREAMS_IN_MAX: usize = 64;
 /// Maximum concurrent outbound push/pulls and TCP probes. Joins and keyring requests are limited by their callers.
 const STREAMS_OUT_MAX: usize = 8;
-/// Capacity of the outbound packet queue.
 pub(crate) const PACKETS_MAX: usize = 4096;
 /// Up to this pool size, the member list is republished immediately after each change.
 const PUBLISH_IMMEDIATELY_MAX: usize = 128;

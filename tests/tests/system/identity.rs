@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::path::Path;
 
 const SERVICE: &str = r#"service { name = "api" port = 80 }"#;
-/// A terminated agent counts as failed instead of leaving gracefully.
+/// After SIGTERM, the agent's gossip status is failed, not left.
 const NO_LEAVE: &str = "leave_on_terminate = false";
 
 fn arguments(node: &mut Node, more: &[&str]) {

@@ -53,7 +53,7 @@ pub const MESH_NAME: &str = "mesh";
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident($body:ty) = $word:literal;)*) => {
-        /// The kind of a config entry. Variants are only ever appended.
+        /// The kind of a config entry. Variants are encoded by position, so new ones go last.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
         pub enum EntryKind { $($(#[$doc])* $kind),* }
 
@@ -84,7 +84,7 @@ macro_rules! kinds {
             }
         }
 
-        /// The kind-specific content of an entry. Variants are only ever appended.
+        /// The kind-specific content of an entry. Variants are encoded by position, so new ones go last.
         #[derive(Debug, Serialize, Deserialize)]
         pub enum EntryBody { $($(#[$doc])* $kind(Box<$body>)),* }
 

@@ -4,7 +4,7 @@ use crate::{CheckId, NodeName, Str, record::HealthCheck};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The format version that this module's types require.
+/// The storage and wire format that this module's types require.
 pub const FORMAT: u8 = 5;
 /// Maximum number of results in one [`ExternalOp::Report`].
 pub const RESULTS_MAX: usize = 256;

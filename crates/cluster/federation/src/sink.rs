@@ -12,7 +12,6 @@ use tokio::{
     time::timeout,
 };
 
-/// Maximum number of streams queued for the WAN pool.
 const STREAMS_MAX: usize = 64;
 /// Maximum number of packets queued for the WAN pool. Further packets are dropped.
 const PACKETS_MAX: usize = 1024;

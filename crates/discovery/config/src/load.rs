@@ -107,7 +107,6 @@ pub fn sources(flags: AgentFlags) -> Result<Sources, LoadError> {
     Ok(Sources { files, flags, warnings })
 }
 
-/// The format that `-config-format` names.
 pub(crate) fn format_of_name(name: &str) -> Result<Format, LoadError> {
     match name {
         "hcl" => Ok(Format::Hcl),

@@ -29,7 +29,6 @@ impl Admin<'_> {
         Ok(dump)
     }
 
-    /// The ports of the listeners that carry traffic.
     pub(super) async fn listener_ports(&self) -> Result<BTreeSet<u16>> {
         let summary = envoy::Summary::new(&self.config_dump().await?);
         ensure!(summary.skipped == 0, "parts of the proxy's configuration cannot be decoded");

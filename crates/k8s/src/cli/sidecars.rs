@@ -22,7 +22,6 @@ use k8s_openapi::api::{
 use serde::Deserialize as _;
 use serde_json::Value;
 
-/// The maximum number of concurrent port-forwards.
 const FORWARDS_MAX: usize = 32;
 
 /// Reports each proxy in a ready pod that is disconnected from the servers or has a different CA than the `injector` Deployment.

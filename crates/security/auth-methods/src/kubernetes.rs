@@ -54,7 +54,6 @@ fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c != '.') && name.bytes().all(is_letter)
 }
 
-/// Calls the Kubernetes API with the auth method's service account token.
 async fn call_api(
     method: &Kubernetes,
     fetch: &dyn Fetch,

@@ -9,7 +9,6 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-/// The size that is requested for each pipe.
 const PIPE_BYTES: usize = 256 << 10;
 const IDLE_MAX: usize = 32;
 

@@ -75,7 +75,6 @@ pub(crate) fn chain(
 
 pub(crate) const FAILOVER_PREFIX: &str = "failover-target~";
 
-/// Builds a handler that forwards TCP connections to a resolver's cluster.
 pub(crate) fn tcp_handler(
     chain: &Chain,
     resolver: &Resolver,

@@ -31,7 +31,6 @@ use tokio::{
     time::{Instant, Sleep},
 };
 
-/// Maximum concurrent HTTP requests in the built-in proxy.
 const REQUESTS_MAX: usize = 32_768;
 /// Maximum total bytes of request heads in the built-in proxy. The first 8 KiB of each head are not counted.
 const HEADS_BYTES_MAX: usize = 64 << 20;

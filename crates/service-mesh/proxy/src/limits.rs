@@ -3,7 +3,6 @@
 use parking_lot::Mutex;
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
-/// Maximum downstream connections of the built-in proxy.
 const CONNECTIONS_MAX: usize = 65_536;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 

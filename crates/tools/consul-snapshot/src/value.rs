@@ -11,7 +11,6 @@ use types::{Str, Tenancy, record::RaftIndex};
 
 const RECORD_BYTES_MAX: u64 = 32 << 20;
 const RECORD_VALUES_MAX: u64 = 1_000_000;
-/// The maximum nesting depth of lists and maps.
 const DEPTH_MAX: usize = 100;
 /// The maximum number of bytes preallocated for a raw value.
 const RESERVED_BYTES_MAX: u64 = 64 << 10;

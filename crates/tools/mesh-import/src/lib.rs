@@ -57,7 +57,6 @@ impl Source {
         }
     }
 
-    /// The mesh that an API group belongs to.
     fn of_group(group: &str) -> Option<Self> {
         match group {
             AWS_CLI | UNRESOLVED | APP_MESH_GROUP => Some(Self::AppMesh),

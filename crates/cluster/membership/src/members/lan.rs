@@ -18,7 +18,6 @@ use types::{
     member::{Member, MemberStatus, ServerInfo},
 };
 
-/// Capacity of each event queue.
 const EVENTS_MAX: usize = 1024;
 
 /// Maximum number of tracked servers that gossip has removed.

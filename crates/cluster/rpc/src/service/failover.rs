@@ -24,7 +24,6 @@ const PARKED_AFTER: Duration = Duration::from_secs(1);
 const WAIT_MIN: Duration = Duration::from_millis(25);
 /// Interval between leader checks of a server that has blocked queries.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Timeout for asking a server for its leader.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a server checks whether it is itself cut off from the leader.
 const OWN_CHECK_INTERVAL: Duration = Duration::from_secs(1);

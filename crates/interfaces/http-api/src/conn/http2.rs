@@ -35,7 +35,6 @@ use tokio::{
     time::timeout,
 };
 
-/// Maximum number of concurrent streams per connection.
 const STREAMS_MAX: u32 = 250;
 
 const TOO_MANY: &str = "Too many concurrent requests from this address (limits.http_max_conns_per_client).\n";

@@ -90,7 +90,6 @@ pub(crate) fn check_policy(at: &str, policy: &RoutePolicy, context: Context, bud
     below(at, fields(policy, context, budget))
 }
 
-/// Validates `RouteDefaults`.
 pub(crate) fn check_defaults(defaults: &RouteDefaults) -> Checked {
     below("RouteDefaults", route_defaults(defaults))
 }
@@ -221,7 +220,7 @@ fn check_response(policy: &RoutePolicy, context: Context) -> Checked {
         (!policy.mirrors.is_empty(), "Mirrors"),
         (!policy.host_rewrite.is_empty(), "HostRewrite"),
         (policy.path_regex_rewrite.is_some(), "PathRegexRewrite"),
-        // Envoy applies CORS only to forwarded requests.
+        // Envoy applies CORS only to requests that it forwards, not to redirects or direct responses.
         (policy.cors.is_some(), "CORS"),
     ];
     if let Some((_, other)) = conflicts.iter().find(|(set, _)| *set) {

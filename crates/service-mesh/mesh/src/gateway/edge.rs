@@ -12,7 +12,6 @@ use types::record::AccessLogs;
 const GATEWAY_CONNECTIONS_MAX: u32 = 50_000;
 /// Default of `envoy_gateway_max_concurrent_streams`, for each HTTP/2 connection to an API or ingress gateway.
 const GATEWAY_STREAMS_MAX: u32 = 100;
-/// Default of `envoy_gateway_request_headers_timeout_ms`.
 const HEADERS_TIMEOUT_MS: u32 = 60_000;
 
 /// The limits of a gateway. A setting of 0 is no limit.

@@ -5,7 +5,6 @@ pub(crate) const BUFFER_BYTES: usize = 128 << 10;
 pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
 /// Largest HTTP/2 frame that a built-in sidecar accepts. Each frame costs a read and a wakeup.
 pub(crate) const FRAME_BYTES_MAX: u32 = 64 << 10;
-/// The send buffer size of an HTTP/2 stream.
 pub(crate) const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// Maximum concurrent streams on an HTTP/2 connection to or from a built-in sidecar.
 pub(crate) const STREAMS_MAX: u32 = 1024;

@@ -17,7 +17,6 @@ use types::Str;
 const DEPTH_MAX: usize = 100;
 /// The maximum number of bytes that anchors and aliases may copy in one run.
 const ALIAS_BYTES_MAX: usize = 32 << 20;
-/// The maximum number of items in one list or map.
 const ITEMS_MAX: usize = 1_000_000;
 /// When a list or map reaches this many items, the rest are counted without parsing, to reject an oversized collection early.
 const LOOKAHEAD_ITEMS: usize = 1_000;

@@ -246,7 +246,7 @@ struct Split {
     prefixes: BTreeSet<String>,
 }
 
-/// Splits a prefix at the first position where its keys differ. `names` is the prefix's `?keys` listing. Returns `None` if the prefix
+/// Splits a KV prefix into longer ones where its keys differ. `names` is the prefix's `?keys` listing. Returns `None` if the prefix
 /// should be read in full instead.
 fn split(prefix: &str, names: &[String], known: &Indexes) -> Option<Split> {
     if names.is_empty() || under(known, prefix, prefix).nth(SMALL_PREFIX_KEYS).is_none() {

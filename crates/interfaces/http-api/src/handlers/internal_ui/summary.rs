@@ -89,7 +89,6 @@ impl Summary {
         Self { datacenter: Str::new(datacenter), ..Self::without_instances(name) }
     }
 
-    /// Whether the service is reachable through the mesh.
     pub(super) fn in_mesh(&self) -> bool {
         self.proxied || self.native || self.kind.is_gateway()
     }

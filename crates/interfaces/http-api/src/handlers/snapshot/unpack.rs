@@ -11,7 +11,6 @@ const CHUNK_BYTES: usize = Restore::CHUNK_BYTES;
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// Buffer of the temporary file. Larger writes bypass it.
 const WRITE_BYTES: usize = 64 << 10;
-/// Maximum state size that the servers accept.
 const STATE_BYTES_MAX: u64 = 16 << 30;
 
 /// Passes an archive's state to `send`, and returns the Consul snapshot records that could not be converted. If any record would be lost,

@@ -8,7 +8,6 @@ use crate::commands::connect::explain::{
 };
 use serde_json::Value as Json;
 
-/// Returns the first of a destination's intentions that matches the source.
 fn first_match<'a>(intentions: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
     let is = |i: &&Json| {
         let (namespace, name) = (or_default(text(i, "SourceNS")), text(i, "SourceName"));
