@@ -96,7 +96,7 @@ pub enum Rows {
     ListAgain(Gap),
 }
 
-/// Why the changes after an index are unknown.
+/// Why a change query cannot be answered, so that the client must list again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Gap {
     /// Tombstones after the index were reaped, or the instance journal does not reach back to the index.

@@ -4,7 +4,7 @@ use config::watch::Target;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-/// A KV pair with the fields and field order that handlers expect. The API omits some of them.
+/// A KV pair with the fields and field order that watch handlers expect. The API omits some of these fields.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Pair {

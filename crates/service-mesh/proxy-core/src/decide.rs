@@ -167,7 +167,7 @@ impl<'a> Rules<'a> {
             .then(|| Reply::new(StatusCode::NOT_FOUND, "", "NR", "route_not_found").into());
     }
 
-    /// Removes the headers that were kept only for the access rules.
+    /// Removes the XFCC header if it was kept only for evaluating intentions.
     pub fn finish(&self, head: &mut Head) {
         if self.http.forward_cert == ForwardCert::Consume {
             head.headers.remove(FORWARDED_CERT);

@@ -82,7 +82,7 @@ sparse_plans! {
         pub weighs_localities: bool,
         /// The HTTP version.
         pub protocol: UpstreamProtocol,
-        /// Limits of each HTTP connection.
+        /// Settings of the HTTP connection pool.
         pub pool: HttpPool,
         /// The TCP keepalive settings; `None` sends no keepalives.
         pub keepalive: Option<Keepalive>,

@@ -47,8 +47,8 @@ impl Store {
         Self { reserved, ..Self::default() }
     }
 
-    /// Records changed and removed plans. A plan that cannot be decoded is removed, because its previous version may be more
-    /// permissive.
+    /// Records changed and removed plans, the built-in proxy's xDS resources. A plan that cannot be decoded is removed to fail closed:
+    /// its previous version, which may be more permissive, would otherwise stay active.
     pub(crate) fn change(&mut self, changed: &[Encoded<'_>], removed: &[String], unix_ms: u64) -> Change {
         let mut out = Change::default();
         for key in removed {

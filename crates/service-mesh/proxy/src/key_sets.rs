@@ -12,7 +12,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Delay after a failed fetch, and the minimum cache duration.
+/// Retry delay after a failed JWKS fetch, and the minimum cache duration.
 const REFETCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// Fetched keys and their expiry; `None` until the first fetch has ended.

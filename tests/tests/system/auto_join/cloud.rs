@@ -1,4 +1,5 @@
-//! One mock for all providers and their metadata services. Each API checks the credentials, and lists the server on its second page.
+//! One mock for all providers and their metadata services. Each API checks the credentials, and tests pagination by returning the
+//! address to join on its second page.
 
 use super::{SECRET, URL};
 use serde_json::json;

@@ -142,7 +142,7 @@ impl Members {
         self.0.events_lost.swap(false, Ordering::AcqRel)
     }
 
-    /// Makes `own`, which must already be attached, the gossip pool in which this agent finds the servers.
+    /// Sets the gossip pool in which this agent finds the servers. It must already have been passed to `attach`.
     pub(crate) fn set_pool(&self, own: GossipHandle) {
         self.0.own.store(Arc::new(own));
         self.changed();

@@ -21,7 +21,7 @@ pub(crate) enum Style {
     Plain,
     /// An upstream cluster, which has an `alt_stat_name`.
     Upstream,
-    /// The cluster of a server that the proxy calls on its own behalf. Its endpoint has no health status or weight.
+    /// A cluster for the proxy's own requests, such as JWKS fetches. Its endpoint has no health status or weight.
     Server,
 }
 

@@ -64,7 +64,7 @@ pub(crate) fn name(target: &Json, call: &Call<'_>) -> String {
     name
 }
 
-/// Returns a failure if the target's peering belongs to another partition. A peering serves only its own partition.
+/// Returns a failure if the target's peering is not in the caller's partition. A peering serves only its own partition.
 pub(crate) fn foreign_peering(target: &Json, call: &Call<'_>) -> Option<Step> {
     let partition = peers::of_target(target).partition;
     let usable = call.source.peer.is_empty() && partition.eq_ignore_ascii_case(call.source.partition);
