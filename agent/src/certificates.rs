@@ -84,7 +84,7 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
     });
 }
 
-/// Reloads the TLS files. A failure may be transient (such as descriptor exhaustion), and is logged unless it repeats `last_failure`.
+/// Reloads the TLS files, and returns whether that succeeded. The same error is not logged twice in a row.
 fn reload_files(tls: &Tls, last_failure: &mut Option<String>) -> bool {
     let failure = tls.reload().err().map(|error| error.to_string());
     match &failure {

@@ -117,7 +117,7 @@ impl CertRequester {
 
     /// Sends the signing request with the agent token, which needs `node:write` where the servers enforce ACLs.
     async fn request(&self, server: SocketAddr, csr: Str) -> Result<Enrolled, RequestError> {
-        // Servers at format version 1 cannot decode a request with a token, so an agent without ACLs sends its token only if required.
+        // With ACLs disabled, try without the token first, because format 1 servers cannot decode a request that has one.
         if !self.base.config.load().acl.enabled {
             match self.pool.enroll(server, &SecretToken::default(), csr.clone()).await {
                 Err(RequestError::PermissionDenied(_)) => {}

@@ -1,4 +1,4 @@
-//! Reports the status of the other federated datacenters, as this server sees it, to operators.
+//! Builds the federation status that operators see: this server's view of each remote datacenter.
 
 use crate::{base::Base, server::Server};
 use membership::GossipPools;

@@ -73,7 +73,7 @@ pub(crate) async fn start(
         && node.datacenter != node.primary_datacenter
     {
         tunnels::discover_gateways(base, dialer);
-        // Any server of the primary datacenter will do, so use a node name that matches any server there.
+        // Join through a wildcard server name, which the mesh gateway routes to any server of the primary datacenter.
         let any = members::any_server(&node.primary_datacenter);
         keep_joining(base, gossip, wan, &[Str::from(any)], Signals::default());
     }
@@ -172,8 +172,8 @@ impl Joiner {
         }
     }
 
-    /// Every `interval`, searches the join list for servers of datacenters that have no live server. No other address is joined, because it
-    /// may belong to a datacenter that has left the federation.
+    /// Every `interval`, rejoins datacenters that have no live server. Other addresses in the join list are skipped, because their
+    /// datacenter may have left the federation.
     async fn keep_datacenters(
         &self,
         wan: &GossipHandle,
@@ -185,7 +185,7 @@ impl Joiner {
         loop {
             let lost = move || {
                 let mut members = wan.members().to_vec();
-                // Until this cluster's predecessor is marked dead, the primary rejects us but still answers probes. Treat it as lost.
+                // The primary rejects a rebuilt datacenter until its old servers are marked dead. After a rejection, keep rejoining.
                 if wan.counters().clusters_refused > refusals {
                     members.retain(|member| !member.tag("dc").eq_ignore_ascii_case(&node.primary_datacenter));
                 }
@@ -215,8 +215,8 @@ impl Joiner {
         }
     }
 
-    /// Joins the fixed addresses and each auto-join query concurrently, so that a slow provider delays no other entry. Quiet attempts reuse
-    /// the last lookup result, because cloud APIs have rate limits.
+    /// Joins the fixed addresses and each auto-join query concurrently, so that a slow cloud API delays nothing else. A [`Try::Quiet`]
+    /// retry reuses the last query results, to stay within the API's rate limits.
     async fn join_all(&self, occasion: Try) -> Result<usize, JoinError> {
         let lookups = &watch::Sender::new(self.targets.sources.len());
         let discovered = future::join_all(self.targets.sources.iter().map(|source| async move {

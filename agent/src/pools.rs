@@ -41,8 +41,8 @@ pub(crate) async fn start(
     started.map_err(|membership::StartError { pool, source }| StartError::Gossip { pool, source })
 }
 
-/// Tracks the servers' format versions and addresses, and stops a server that is a clone of another. The result reports whether any server
-/// denies connections that match no intention.
+/// Tracks the servers' format versions and addresses, and stops this server if it is a clone. The returned channel is true while any
+/// server's default intention policy is deny.
 pub(crate) fn follow_servers(
     base: &Arc<Base>,
     settings: &Settings,

@@ -14,7 +14,7 @@ use gossip_driver::Pool;
 use rand::SeedableRng as _;
 use std::{fmt::Display, sync::Arc, time::Duration};
 
-/// Runs all checks that fail `validate`: [`settings`], then the two startup steps that read files.
+/// Runs every check of `praetor validate`: the settings, the TLS files, and the service and check definitions.
 pub(crate) fn everything(config: &RuntimeConfig) -> Result<(), StartError> {
     settings(config)?;
     let tls = convert::tls(config);

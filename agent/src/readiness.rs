@@ -13,7 +13,7 @@ use types::query::{Query, QueryResult};
 
 /// Once a leader has been known for this long, it is reported even if initialization is incomplete.
 const INITIALIZATION_WAIT: Duration = Duration::from_secs(15);
-/// How long a new datacenter waits for its CA. A secondary is waiting for the primary's signature, and a primary for Vault.
+/// How long a new datacenter waits for its CA to be signed by the primary datacenter or by Vault.
 const PRIMARY_WAIT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between requests to the leader.
@@ -60,7 +60,7 @@ impl Startup {
         }
     }
 
-    /// Waits for readiness as a follower. The timeout of this wait also bounds a leader's initialization.
+    /// Waits until this server has caught up with a ready leader, or until [`INITIALIZATION_WAIT`] has passed.
     async fn as_follower(&self) {
         // An error means that the agent is shutting down.
         let _ = self.server.consensus.leadership_changes().wait_for(|l| l.leader.is_some()).await;

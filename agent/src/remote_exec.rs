@@ -223,8 +223,7 @@ async fn store_output(results: &ResultWriter<'_>, output: &mut Output, program: 
         let ended = tokio::time::timeout(FLUSH_INTERVAL, full).await.unwrap_or(false);
         let exited = !matches!(program.try_wait(), Ok(None));
         if exited {
-            // A background process may hold the pipe open, so reading has a timeout. KV writes have none, or slow writes would lose
-            // output.
+            // Drain the pipe with a timeout, because a background process may keep it open. The KV writes below must not time out.
             let _ = tokio::time::timeout(
                 DRAIN_TIMEOUT,
                 (&mut *output).take(PIPE_BYTES_MAX).read_to_end(&mut part),

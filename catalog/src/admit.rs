@@ -49,7 +49,7 @@ pub fn prepare(command: Command) -> Result<Command, Str> {
     }
 }
 
-/// The leader may wrap a write in two more command layers, and every server must be able to decode the result.
+/// Maximum nesting depth of a client's command. It is two below the codec's limit, because the leader may wrap the command twice.
 const NESTING_MAX: u32 = codec::NESTED_MAX - 2;
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "no other command holds commands")]
@@ -134,7 +134,7 @@ impl Store {
                     Some(entry) => self.admit_entry(&entry)?,
                     None => self.admit_deletion(&export.tenancy(), &key_of(&export.tenancy()))?,
                 }
-                // Reject a write that would change nothing. The sender then determines the outcome with a linearizable read.
+                // Keep a no-op out of the log. After this error, the sender reads the resource to determine its response.
                 let answer = self.would_answer(command);
                 let changes = matches!(
                     answer,
@@ -163,7 +163,7 @@ impl Store {
             Command::Register(request) if !request.peer.is_local() => {
                 Err("cannot register requests with PeerName in them".into())
             }
-            // Without a peering there is nothing to remove, and the request succeeds as a no-op.
+            // Imported rows are read-only. If the peering does not exist, the deregistration is allowed and does nothing.
             Command::Deregister(request)
                 if self.peering_named(request.tenancy.partition(), request.peer.as_str()).is_some() =>
             {

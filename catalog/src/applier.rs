@@ -16,7 +16,7 @@ use types::command::{Command, CommandResponse};
 #[derive(Default)]
 pub struct Applier {
     store: Store,
-    /// Log indexes of the chunks already fed to `loader`, which are a prefix of the restore in progress.
+    /// Log indexes of the current restore's chunks that `loader` has consumed so far.
     loaded: Vec<u64>,
     loader: Loader,
     retired: Vec<Store>,

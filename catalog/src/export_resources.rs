@@ -66,7 +66,8 @@ impl Store {
         (QueryResult::ExportResources(self.stored_exports(&owner)), index)
     }
 
-    /// If `command` would change an entry that embeds its export resources (format 3), returns the conversion to apply first.
+    /// Returns a migration to apply before `command`, if `command` changes an `exported-services` entry that is still in format 3. That
+    /// format embeds the export resources in the entry.
     pub fn export_conversion(&self, command: &Command) -> Option<Command> {
         let entry = written_exports(command)?;
         let (owner, stored) = (&entry.tenancy, self.stored_exports(&entry.tenancy));
@@ -79,7 +80,7 @@ impl Store {
             .then(|| Command::Export(Box::new(ExportCommand { partition, change, version: Str::default() })))
     }
 
-    /// Dry-runs a command on a copy of the state. Even a failed format 4 write prevents a downgrade, so it must stay out of the log.
+    /// Dry-runs a command on a copy of the state. This keeps failing format 4 writes out of the log, where they would block a downgrade.
     pub(crate) fn would_answer(&self, command: &Command) -> CommandResponse {
         self.clone().simulate(command)
     }
@@ -128,7 +129,7 @@ impl Store {
         let mut set = ExportSet::open(&owner, &self.stored_exports(&owner)).map_err(text)?;
         let outcome = set.apply(command, index);
         if command.change == ExportChange::Convert {
-            // Leave the entry's keys and index unchanged, because the entry's next write may be a check-and-set.
+            // The migration must not advance the entry's index, or the check-and-set write that follows it would fail.
             self.export_resources.replace(owner.partition(), set.rows());
         } else if matches!(outcome, ExportOutcome::Stored(_) | ExportOutcome::Deleted) {
             let answer = match set.entry() {

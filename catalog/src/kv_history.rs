@@ -21,8 +21,7 @@ impl Store {
         if let Command::SessionDestroy { tenancy, .. } = command {
             return self.histories.of(Some(tenancy)).next().is_some();
         }
-        // These commands change keys indirectly, through a TTL, a session's checks or replication. They need a timestamp too,
-        // because the log clock may lag the wall clock.
+        // These commands can change keys indirectly (TTL expiry, session invalidation, replication), so the history needs their time too.
         let is_indirect = matches!(
             command.unwrapped(),
             Command::ExpireKeys { .. }

@@ -126,7 +126,7 @@ impl Store {
         let namespaces = diff.removed_namespaces.iter().cloned();
         for key in namespaces.chain(diff.removed_partitions.iter().map(|name| (name.clone(), Str::default())))
         {
-            // A default namespace's row holds only settings and can always be removed; the namespace's contents belong to the partition.
+            // The row of a default namespace holds only settings, so it can be removed even if the namespace is not empty.
             if key.1 == DEFAULT || self.may_delete_tenancy(&key.0, &key.1).is_ok() {
                 self.tenancies.remove_replica(ctx.index, &key, changes);
                 self.prune_checkers(&key.0);
@@ -152,7 +152,7 @@ impl Store {
     /// Counts the rows of each kind in the tenancies that match `owner`.
     pub(crate) fn held_by(&self, owner: impl Fn(&Tenancy) -> bool) -> Held {
         let catalog = &self.catalog;
-        // Imported rows belong to their peering, if it exists. Earlier releases let clients register rows for a peer without a peering.
+        // Count a peer's rows only if the peering does not exist. Earlier releases let clients register such orphans.
         let holds = |scope: &Scope| {
             owner(&scope.tenancy)
                 && (scope.peer.is_local()

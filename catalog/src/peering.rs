@@ -180,10 +180,10 @@ impl Store {
         Ok(done)
     }
 
-    /// Drops a peer's empty tables, because the peer could create any number of them. Empty local tables are kept for their indexes.
+    /// Drops a peer's empty tables, so that the peer cannot grow the state without bound. Local tables stay, to keep their Raft indexes.
     fn drop_empty_tables(&mut self, index: u64, nodes: &Scope) {
         let has_nodes = self.catalog.nodes.get(nodes).is_some_and(|table| !table.rows.is_empty());
-        // Keep the default namespace's table while the peer has nodes, because that table lists their node checks.
+        // Node checks are stored in the default namespace's service table, so keep that table while the peer has nodes.
         let unused =
             |scope: &Scope, table: &ServiceTable| table.groups.is_empty() && !(has_nodes && scope == nodes);
         let empty = self.imported_tables(nodes.clone()).filter(|(scope, table)| unused(scope, table));

@@ -43,8 +43,8 @@ pub struct Revision {
     pub failures: RevisedFailures,
 }
 
-/// Errors to substitute. A command that fails under both rule sets is proposed unrevised, but the client gets the revised rules'
-/// error.
+/// Error messages to correct in a response. A command that fails under both the original and the revised rules is logged in its original
+/// form, but the client should see the revised error.
 #[derive(Default, Debug)]
 pub struct RevisedFailures(Vec<Failure>);
 
@@ -57,8 +57,7 @@ struct Failure {
 }
 
 impl RevisedFailures {
-    /// Replaces each predicted error with the revised rules' error. Any other response results from a concurrent write or a lock delay, and
-    /// is kept.
+    /// Substitutes the revised error wherever `response` has the predicted original error. Other results are left as they are.
     pub fn correct(self, response: &mut CommandResponse) {
         let responses = if let CommandResponse::Batch(responses) = response {
             responses.as_mut_slice()

@@ -19,7 +19,7 @@ use types::{
 /// The type of checks whose status tracks a named session.
 const SESSION_CHECK_TYPE: &str = "session";
 
-/// Keys of the checks that a session depends on, in the scope of its node.
+/// The IDs and row keys of the node and service checks that a session depends on.
 fn depends_on(session: &Session) -> impl Iterator<Item = (&Str, RowKey)> {
     let own = &session.tenancy;
     let on_node = session.node_checks.iter().map(move |id| (id, RowKey::new(&own.node_scope(), id)));

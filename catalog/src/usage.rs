@@ -30,12 +30,11 @@ pub struct Usage {
     pub history_bytes: u64,
     /// Config entries by kind, including kinds with a count of zero.
     pub entries: BTreeMap<&'static str, usize>,
-    /// Kind, tenancy and name of the configuration entries that were replicated in a restricted form.
+    /// The config entries that replication replaced with a fail-closed version, as (kind, tenancy, name).
     pub restricted_entries: Vec<(EntryKind, Tenancy, Str)>,
     /// The number of sessions with a TTL.
     pub ttl_sessions: usize,
-    /// Cache key: the index of the last counted node or service change, and the index base. The base is needed because a restore can put
-    /// different rows at the same index.
+    /// The cache key of the counts: the Raft index of the last node or service change, and the index base, which a restore changes.
     counted: (u64, u64),
 }
 

@@ -189,8 +189,7 @@ pub struct Core {
     /// Whether a message has been queued since the last gossip round.
     fresh: bool,
     wants: BTreeMap<NodeId, Want>,
-    /// Unknown members that the current message mentioned, each with the message's sender. Unless the message also carries their records,
-    /// they are moved to `wants` to be fetched.
+    /// Unknown members that the current message mentions, each with the sender. Those whose record is not in the message are fetched later.
     mentioned: Vec<(NodeId, Option<NodeId>)>,
     joins: joins::Joins,
     shared_records: Option<SharedRecords>,
@@ -295,8 +294,8 @@ impl Core {
     pub fn members(&self) -> Vec<Member> {
         self.roster.records().map(crate::roster::Record::member).collect()
     }
-    /// Updates `members`, a result of [`Self::members`] at version `since`, to the current list. Unchanged entries are reused. For each
-    /// changed entry, `changed` is called with the old and the new value.
+    /// Incrementally updates `members`, a list from [`Self::members`] at version `since`. Calls `changed` with each removed and each added
+    /// entry.
     pub fn refresh_members(&self, members: &mut Vec<Member>, since: u64, changed: impl FnMut(&Member)) {
         self.roster.refresh(members, since, changed);
     }
@@ -367,7 +366,7 @@ impl Core {
         self.roster.ring().len()
     }
 
-    /// Whether this pool or the pool that it is merging with, which has `others` members, counts as large.
+    /// Whether this pool, or a pool of `others` members that it is merging with, has at least [`LARGE_POOL`] members.
     fn is_large(&self, others: usize) -> bool {
         self.members_alive().max(others) >= LARGE_POOL
     }
@@ -424,7 +423,7 @@ impl Core {
                 _ => self.send_swim(&header),
             }
         }
-        // foca would announce a new incarnation or identity only to its partial view, so send it to random pool members instead.
+        // Gossip our new incarnation or identity to random members ourselves, because foca knows only a few of them.
         if gossip {
             for peer in self.random_peers(self.timing.indirect_checks.max(1), None) {
                 self.send_message(peer, Message::Gossip);

@@ -28,7 +28,7 @@ use types::{
 pub(crate) const NODES_MAX: usize = 65_536;
 /// Maximum number of live members that are waiting for a name held by another member.
 const CONFLICTS_MAX: usize = 8192;
-/// How long a member stays alive after its address is reused, while the new owner's record is unknown.
+/// After another process takes over a member's address, how long the old member stays alive while we wait for the new member record.
 const REUSED_ADDRESS_GRACE: Duration = Duration::from_secs(3);
 /// Members that came up within this window count as discovered together.
 const DISCOVERY_WINDOW: Duration = Duration::from_millis(500);
@@ -77,7 +77,7 @@ impl Node {
         }
     }
 
-    /// This node's summand in the roster digest. Rosters with the same live identities and record versions have the same sum.
+    /// This node's hash. The roster digest is the sum of these hashes, so it depends only on the live identities and record versions.
     fn digest_term(&self) -> u64 {
         if !self.active {
             return 0;
@@ -102,7 +102,7 @@ impl Node {
 /// An entry in the member list that is reported to the agent.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
-    /// The current run's generation, which may be later than the one in `meta`.
+    /// The member's current generation counter. It is higher than the one in `meta` if the member has restarted since.
     bump: u64,
     pub(crate) status: MemberStatus,
     since: Stamp,
@@ -307,8 +307,7 @@ impl Roster {
         }
     }
 
-    /// Reaps the previous member at a reused address if it was renamed, and otherwise marks it failed. Called when the new record
-    /// arrives or times out.
+    /// Settles the fate of the previous member at a reused address: removes it if the new member has its node ID, or else marks it failed.
     fn resolve_former(&mut self, addr: &AddrKey) {
         let Some((name, _)) = self.formers.remove(addr) else { return };
         let Some(node) = self.nodes.get(addr) else { return };
@@ -551,8 +550,8 @@ impl Roster {
                 let rank = |meta: &Meta, id: NodeId| (!meta.is_clone(), id.bump());
                 let is_other = meta.name != self.own_name;
                 let moved = same_node && is_other && rank(&meta, id) > rank(&record.meta, record.id());
-                // Members discovered together, as after this agent restarts, arrive in any order. Give the name to the older run, to
-                // agree with peers that saw them join in order.
+                // Members that are discovered together, as after a restart, arrive in any order. Let the older process keep the name, as it
+                // does on other members.
                 let is_older = since.time().abs_diff(record.since.time()) < DISCOVERY_WINDOW
                     && id.bump() < record.id().bump()
                     && is_other;

@@ -67,7 +67,7 @@ pub(crate) fn fnv64(parts: &[&[u8]]) -> u64 {
 #[derive(Clone, Copy)]
 enum Context<'a> {
     Packet,
-    /// The record number combined with the final-record bit, and the nonce of the request that this record answers.
+    /// A stream record: its sequence number with a flag for the last record, and the nonce of the request that it answers.
     Stream(u32, &'a [u8; NONCE]),
 }
 

@@ -9,7 +9,7 @@ pub(crate) struct Suspicion {
     pub(crate) incarnation: Incarnation,
     start: Duration,
     deadline: Duration,
-    /// Name hashes of the members that independently raised this suspicion. Capped once more cannot shorten the timeout.
+    /// Name hashes of the members that independently suspect this member. The list stops growing once the timeout is at its minimum.
     from: Vec<u32>,
     /// The suspect's host refused our TCP connection.
     refused: bool,
@@ -77,7 +77,7 @@ impl Suspicion {
         (self.deadline, self.last_call) = (until, None);
     }
 
-    /// Extends the deadline once by `grace`, if the suspect's process may still exist. Returns whether it did.
+    /// Extends the deadline by `grace`, at most once, and not if the suspect's host refused a connection. Returns whether it did.
     pub(crate) fn excuse(&mut self, now: Duration, grace: Duration) -> bool {
         let excuses = !grace.is_zero() && !self.refused && !self.excused;
         if excuses {
@@ -87,7 +87,7 @@ impl Suspicion {
         excuses
     }
 
-    /// Returns whether a final ping is due, and schedules the next at a multiple of `apart` before the deadline.
+    /// Returns whether one of the final pings before the deadline is due. If so, schedules the next, `apart` later.
     pub(crate) fn take_call(&mut self, now: Duration, apart: Duration) -> bool {
         let left = self.deadline.saturating_sub(now);
         let Some(before) = self.last_call.take_if(|before| left <= *before) else { return false };

@@ -31,8 +31,7 @@ impl Shared {
                 () = owner.stop.wait() => {}
             }
             owner.disk_guard.end_request();
-            // Check now whether catch-up is done: after a restart the log may already be complete, and no new entry may arrive to trigger
-            // the check.
+            // After a restart the log may already be complete, and no new entry would trigger the catch-up check. So run it now.
             let applied = index(owner.raft.metrics().borrow_watched().last_applied.as_ref());
             owner.complete_with(applied);
         });
@@ -82,7 +81,7 @@ impl Shared {
             self.askers.lock().insert(id, requested_at);
             let acked = !counts
                 || timeout(self.confirm_limit, self.await_acks(requested_at, &others)).await == Ok(true);
-            // Acknowledgements from all other voters can replace a quorum check, unless some of those voters have also lost their state.
+            // If all other voters have acknowledged us, no separate quorum check is needed, unless some of them have also lost their disks.
             let needs_majority =
                 !alone && (!counts || others.iter().any(|id| self.has_requested_since(requested_at, id)));
             if !acked || (needs_majority && self.confirm_leader().await.is_err()) {
@@ -159,7 +158,8 @@ impl Shared {
         if self.disk_guard.is_complete() {
             return;
         }
-        // Remove the incomplete-log marker before the first write, or a commit could depend on a server that cannot vote after a restart.
+        // Remove the incomplete-log marker before the first write. Otherwise this server could acknowledge an entry and then restart unable
+        // to vote.
         self.log.before_next_write(Box::new(self.disk_guard.unmark()));
         self.disk_guard.complete();
         self.may_lead_again();

@@ -33,14 +33,14 @@ impl Shared {
         request: &Request,
     ) -> Option<Response> {
         let ours = self.cluster.agreed();
-        // If only one side has an identity, decide by Raft membership. If neither side has an identity, accept: the sender may be a member
-        // that this server does not know yet.
+        // Accept equal cluster identities, or none on both sides. If only one side has an identity, the sender must be in our Raft
+        // membership.
         let related = ours == theirs
             || (ours.is_none() || theirs.is_none()) && {
                 let members = self.member_ids();
                 members.is_empty() || members.contains(&from)
             };
-        // Answer identity requests unless the identities conflict, because the sender needs the response to decide whether to accept us.
+        // Also answer identity requests if either side has no identity yet, because that exchange is how the servers agree on one.
         let is_identity_request = matches!(request, Request::Identify | Request::ProposeIdentity { .. });
         if related
             || (is_identity_request && ours.zip(theirs).is_none())
@@ -142,7 +142,8 @@ impl Shared {
         let members = self.member_ids();
         let call = |request| self.caller.call(id, peer, request, self.confirm_limit);
         let answer = match call(Request::Identify).await {
-            // An earlier release cannot report an identity, so use a `ReadPoint` request, which at least reveals its leader.
+            // Earlier releases do not support `Identify`. Their response to `ReadPoint` names their leader, which identifies the cluster
+            // too.
             Err(TransportError::Unsupported(_)) => call(Request::ReadPoint).await,
             answer => answer,
         };

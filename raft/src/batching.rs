@@ -5,7 +5,7 @@
 use std::time::Duration;
 use tokio::{sync::mpsc, time::Instant};
 
-/// Scheduler yields between two batches. Applying, responding and reading the next requests each take one yield.
+/// How often to yield to the scheduler between two batches, so that responses are sent and the clients' next requests are read.
 const GATHER_TURNS: usize = 4;
 /// Time limit for yielding, so that a runtime that is busy with other work does not delay the batch.
 const GATHER_WAIT: Duration = Duration::from_millis(1);
@@ -17,7 +17,7 @@ const GATHER_WAIT_MAX: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Previous {
     pub size: usize,
-    /// Whether the next batch started before this batch finished, and so has no requests from this batch's clients yet.
+    /// Whether the next batch began before this one was answered. If so, this batch's clients have not sent their next requests yet.
     pub overlaps: bool,
 }
 

@@ -115,10 +115,9 @@ impl Shared {
             return None;
         }
         let adds_data = writes::adds_data(command, &self.published.store.load());
-        // The leader keeps twice a follower's free-space margin, because a follower's segment boundaries differ from the leader's.
+        // The leader reserves twice as much log space as a follower, because their segments fill up at different entries.
         let has_room = self.log.has_room(bytes, 2);
-        // A disk that counts as full has at least 8 free-space margins of log room, of which 6 are usable. Logins may use 3, to leave
-        // room for deletions.
+        // Logins must leave five times a follower's reserve, so that they cannot use up the space that deletions need on a full disk.
         let fits = if writes::is_login(command) { self.log.has_room(bytes, 5) } else { has_room };
         let own = self.disk_problem(self.id).filter(|problem| {
             (!fits && problem.refuses_data())

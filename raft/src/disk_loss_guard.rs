@@ -42,7 +42,7 @@ pub(crate) struct DiskLossGuard {
 }
 
 impl DiskLossGuard {
-    /// Loads the state from `dir`; `lacks_log` means that the log is empty or has lost its end. Blocks.
+    /// Loads the state from `dir`, with blocking I/O. `lacks_log` means that the log is empty or has lost its last segments.
     pub(crate) fn load(files: Arc<dyn Files>, dir: PathBuf, lacks_log: bool) -> io::Result<Self> {
         let marked = files.list(&dir)?.iter().any(|name| name == MARKER);
         let state = if lacks_log || marked { State::NotAdmitted } else { State::Complete };

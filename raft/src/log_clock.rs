@@ -51,7 +51,7 @@ pub(crate) fn has_wall_time(command: &Command) -> bool {
     }
 }
 
-/// The last entry up to `upto` with a log clock timestamp, and that timestamp. Snapshots do not store it.
+/// Finds the last log entry up to `upto` that has a log clock timestamp. Returns its ID and that timestamp, which snapshots omit.
 pub(crate) fn last_time(log: &LogStore, upto: u64) -> Option<(LogId, u64)> {
     let entries = (upto.saturating_sub(SEARCH_ENTRIES)..=upto).rev();
     entries.map_while(|index| log.entry(index).ok().flatten()).find_map(|entry| {
@@ -86,8 +86,8 @@ impl LogClock {
         self.anchor.lock().map_or_else(|| self.wall.unix_ms(), Anchor::now)
     }
 
-    /// The log time for the leader of `term`, which has applied all earlier terms. `last_deadline` returns the latest deadline in its
-    /// state.
+    /// Returns the current log time on the leader of `term`, once it has applied all earlier terms. `last_deadline` returns the latest TTL
+    /// or lock delay deadline in the state.
     pub(crate) fn lead(&self, term: u64, last_deadline: impl FnOnce() -> Option<u64>) -> u64 {
         if faults::on(Fault::WallClockDeadlines) {
             return self.wall.unix_ms();
@@ -97,7 +97,8 @@ impl LogClock {
             return own.now();
         }
         let wall = self.wall.unix_ms();
-        // Setting the log clock back to wall time would revive a lock delay that has expired but is still stored.
+        // Reset to wall time only if every stored deadline has passed on both clocks. Otherwise an expired lock delay could become active
+        // again.
         let is_pending = |now: &u64| last_deadline().is_some_and(|deadline| deadline > wall.min(*now));
         let ms = anchor.map(Anchor::now).filter(is_pending).unwrap_or(wall);
         *anchor = Some(Anchor { term, ms, at: Instant::now() });

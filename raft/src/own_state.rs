@@ -19,7 +19,7 @@ impl Shared {
 
 /// Starts the tracking tasks. Call it after the committed part of the log has been replayed.
 pub(crate) fn start(shared: &Arc<Shared>) {
-    // An incomplete log holds only part of the initial catch-up, so its state must not be served.
+    // Serve the recovered state only if the log is complete. A server that was still catching up has only part of it.
     if shared.disk_guard.is_complete() && shared.published.store.load().index() > 0 {
         let _ = shared.has_state.set(());
     }
@@ -51,8 +51,8 @@ async fn catch_up(shared: &Shared) {
     }
 }
 
-/// Persists the commit index when idle. It is otherwise saved only with the next entry, so a restart without a leader would not
-/// replay the last write.
+/// Persists the commit index once the log is idle. Normally it is saved with the next entry, and without it a server that restarts with no
+/// leader would not apply the last write.
 async fn save_commit_index(shared: &Shared) {
     let mut applied = shared.published.applied.subscribe();
     while applied.changed().await.is_ok() {

@@ -55,7 +55,7 @@ impl Restores {
         }
     }
 
-    /// The index of the last chunk up to `upto`, if enough chunk data has accumulated since the last scheduled purge.
+    /// Returns the index of the last restore chunk up to `upto`, if the chunks since the last purge total at least [`PURGE_BYTES_MIN`].
     fn purgeable(&self, log: &LogStore, upto: u64) -> Option<u64> {
         let scheduled = *self.purge.borrow();
         let (last, bytes) = log.chunks(scheduled, upto);

@@ -63,7 +63,7 @@ pub(crate) struct Client {
     pub(super) file: PathBuf,
     pub(super) loader: Loader,
     disk: disk::Queue,
-    /// Whether `saved` is newer than the file. A file that Consul wrote is not rewritten until this is true.
+    /// Whether `saved` has changes that are not yet on disk. Only then is the file rewritten, so a file from Consul stays intact.
     pub(super) is_new: bool,
     /// Whether the last [`Self::save`] failed.
     pub(super) is_unsaved: bool,
@@ -74,7 +74,7 @@ impl Client {
         tls.learn(self.saved.learned())
     }
 
-    /// Writes the settings, the certificate and [`USED_FILE`] where they have changed, and logs the first failure and the recovery.
+    /// Persists changed settings and certificates, and creates [`USED_FILE`]. Logs when saving starts to fail and when it recovers.
     pub(super) async fn save(&mut self) -> io::Result<()> {
         let mut files =
             disk::Transaction::new(0o600).set(self.file.with_file_name(USED_FILE), Some(Vec::new()));
@@ -159,14 +159,14 @@ pub(crate) async fn prepare(
     }
 }
 
-/// Earlier releases ignored `auto_config`, so an agent that has run on its local configuration alone must still start that way.
+/// Whether this agent has run before without `auto_config`, which earlier releases ignored. It must then still start without it.
 fn ran_without(local: &RuntimeConfig, data: &DataDir) -> bool {
     let exists = |name| data.path(name).exists();
     let self_sufficient = !local.join.lan.is_empty() || local.tls.internal_rpc.cert_file.is_some();
     self_sufficient && exists("serf/local.snapshot") && !exists(FILE) && !exists(USED_FILE)
 }
 
-/// The keyring file overrides `encrypt`, so its outdated keys would stop an agent that missed a key rotation from joining.
+/// Deletes the keyring file if its primary key is not the one that the servers sent. The file would override the new key.
 fn discard_stale_keyring(path: &Path, config: &RuntimeConfig, received: &Received) -> Result<(), String> {
     let Some(key) = received.gossip_key().filter(|key| **key == config.gossip.encrypt) else { return Ok(()) };
     let ring = read_text(path).ok().and_then(|text| Keyring::from_json(&text).ok());

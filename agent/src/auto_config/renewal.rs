@@ -125,7 +125,7 @@ impl Client {
         self.install_renewed(agent, renewed).await
     }
 
-    /// Joins the servers that answer at `server_addresses`, in case the servers in the saved settings have been replaced.
+    /// Discovers the current servers through `server_addresses` and joins them, in case all saved servers were replaced.
     async fn find_servers(&mut self, agent: &Agent, pool: &Pool) -> Result<(), String> {
         let fresh = self.introduce(agent, pool).await?;
         let servers: Vec<_> = fresh.config.gossip.servers.iter().map(Str::to_string).collect();

@@ -115,7 +115,7 @@ impl MeshPort for Agent {
                 ProxySource::Node(node) => (node.into(), None),
                 ProxySource::Given(given) => (own(), Some(Arc::from(given))),
             };
-            // Only a registered proxy has a bootstrap configuration; a proxy that is defined only by the request has none.
+            // A proxy that is defined inline in the request (`given`) is not registered, so it has no Envoy bootstrap settings.
             let kind =
                 plan_format.map_or(ProxyKind::TcpOnly, |format| ProxyKind::planned(format, given.is_none()));
             let proxy = mesh::Proxy { node, id, tenancy, version: None, tracer: Str::default(), given, kind };

@@ -72,7 +72,7 @@ fn creatable(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Like `creatable`, but the file's directory must exist once the data directory has been created.
+/// Checks that `file` can be created. Its directory must already exist, unless creating the data directory will create it.
 fn creatable_in_place(config: &RuntimeConfig, file: &Path) -> io::Result<()> {
     let data_dir = config.data_dir.as_deref().map(std::path::absolute).transpose()?;
     let will_be_dir =

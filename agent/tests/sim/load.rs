@@ -253,7 +253,7 @@ impl Application {
     }
 
     async fn read_stale(&self, agent: &Agent) {
-        // A resumed host receives delayed heartbeats that look current, so allow for the pause.
+        // Extend the staleness bound by the longest pause: a resumed host takes delayed heartbeats for current ones.
         let paused = if self.world.shape.has(Kind::Pause) { PAUSE_MAX } else { Duration::ZERO };
         let is_old = |(_, at): &&(String, Instant)| at.elapsed() >= STALE_BOUND + paused;
         let Some((key, at)) = self.written.iter().rfind(is_old) else { return };
@@ -434,7 +434,8 @@ impl Application {
         }
     }
 
-    /// Checks that the last leaf, from any agent, verifies against this agent's roots. The first application rotates the CA once.
+    /// Checks that the most recently issued leaf certificate verifies against this agent's CA roots. Application 0 also rotates the CA
+    /// once.
     async fn use_certificates(&mut self, agent: &Agent) {
         let (token, journal) = (self.world.token(), &self.world.journal);
         if self.number == 0 && !self.has_rotated && self.world.since.elapsed().as_secs() > 10 {

@@ -37,7 +37,7 @@ pub const PAUSE_MAX: Duration = Duration::from_secs(5);
 pub struct Turns {
     /// Read-locked by each fault, and write-locked by operator procedures that need a working network.
     faults: RwLock<()>,
-    /// Held while the set of servers changes, or while a server is missing data.
+    /// A lock that serializes faults that change the set of servers or destroy a server's data.
     topology: Mutex<()>,
     has_new_servers: AtomicBool,
 }
@@ -178,7 +178,7 @@ impl Nemesis {
         }
     }
 
-    /// Waits, and returns whether to clear a slowness fault. Otherwise the fault stays active.
+    /// Waits for a random time, then decides at random whether to end a slow disk or slow link fault.
     async fn ends(&mut self) -> bool {
         self.wait(8000).await;
         self.rng.random_bool(0.3)

@@ -299,7 +299,7 @@ async fn gone(mut life: watch::Receiver<HostState>) {
     let _ = life.wait_for(|l| *l == HostState::Gone).await;
 }
 
-/// The network interface for one boot of a host. Tasks left over after a crash cannot use it.
+/// A host's network interface until its next crash. Tasks that outlive the crash cannot use it.
 #[derive(Clone)]
 pub struct Interface {
     net: Arc<Net>,

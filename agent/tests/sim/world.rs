@@ -160,7 +160,7 @@ impl World {
             self.servers(datacenter).into_iter().take(count).map(|at| self.ip(at).to_string()).collect()
         };
         let founders = if datacenter == PRIMARY { self.shape.servers } else { self.shape.secondary_servers };
-        // A sole initial server needs the added servers in its join list, to rejoin after a leave.
+        // If the datacenter started with one server, give it every server's address, so that it can rejoin after leaving.
         let listed = if founders == 1 && at == 0 { usize::MAX } else { founders };
         let (lan, wan) = (addresses(datacenter, listed), addresses(PRIMARY, self.shape.servers));
         let (address_index, settings, files, clock) = self.host(at, |host| {

@@ -69,7 +69,7 @@ impl Edit<'_> {
     }
 
     fn import_node(&mut self, nodes: &Scope, key: &Str, given: &Node) {
-        // Nodes are keyed by name, so after the peer renames a node, the old row may still hold the node ID and some services.
+        // If the peer renamed the node, the row with the old name still has this node ID. Clear the ID there first.
         let holder = self.catalog.nodes.get(nodes).and_then(|table| table.by_id.get(&fold(&given.id)));
         if let Some(row) = holder.filter(|holder| *holder != key).and_then(|holder| self.row(nodes, holder)) {
             let without_id = Node { id: Str::default(), ..Node::clone(&row.node) };

@@ -238,7 +238,7 @@ impl Store {
             return BTreeSet::new();
         }
         let mut peers = self.consumers_of(owner, service).peers;
-        // A chain's lookups include the resolver key of every target, even if no such resolver exists, so the key identifies a target.
+        // A discovery chain targets this service if and only if it depends on the service's resolver entry, existing or not.
         let resolver = (owner.clone(), EntryKey::new(EntryKind::ServiceResolver, service));
         for entry in self.chain_entries(home) {
             let more = self.consumers_of(&entry.tenancy, &entry.name).peers;

@@ -94,7 +94,7 @@ fn append(result: &mut QueryResult, more: QueryResult) {
             (AclAnswer::BindingRules(rows), AclAnswer::BindingRules(more)) => rows.extend(more),
             _ => {}
         },
-        // Nothing to append: a node that does not exist has no services in any namespace.
+        // A node that does not exist has no services in any namespace, so there is nothing to append.
         _ => {}
     }
 }

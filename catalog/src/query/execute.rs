@@ -71,8 +71,7 @@ fn resolve(store: &Store, id_or_name: &str) -> Result<Option<Arc<PreparedQuery>>
     if !query.is_template() {
         return Ok(Some(query.clone()));
     }
-    // The name is interpolated into the query's location, which must not contain NUL. `PreparedQuery::check` validates only the unrendered
-    // template.
+    // Reject NUL here, because the name is interpolated into the template after the template was validated.
     if id_or_name.contains('\0') {
         return Ok(None);
     }

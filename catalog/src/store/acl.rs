@@ -1,6 +1,6 @@
-//! Tokens, policies, roles, auth methods and binding rules.
+//! The ACL table: tokens, policies, roles, auth methods and binding rules.
 //!
-//! Links hold IDs. Dangling links are filtered out on read, so deleting a policy modifies no token.
+//! Tokens and roles reference policies and roles by ID. Dangling references are dropped on read, so deleting a policy modifies no token.
 
 mod digests;
 mod lookup;
@@ -84,13 +84,13 @@ impl AclTable {
                 .map_or(self.index(&AclTopic::Policies).max(self.index(&AclTopic::Roles)), |i| i.modify);
         }
         let AclTopic::Token(accessor) = topic else { return self.state.changed[topic.place()] };
-        // The topic holds a lowercased accessor ID, which may match several tokens that differ in case.
+        // Use the token's own index only if no other token's accessor ID differs from it in case alone.
         let only = self.tokens.get(accessor).filter(|_| self.capitalized.get(accessor).is_none());
         only.map_or(self.state.changed[0], |t| t.index.modify)
     }
 
-    /// Returns the stored spelling of an accessor ID, or `given` if no token matches. An exact match wins: apply is case-sensitive,
-    /// so earlier releases may have stored several spellings.
+    /// Looks up an accessor ID case-insensitively, and returns it as stored, or `given` if there is no such token. An exact match wins,
+    /// because earlier releases may have stored IDs that differ only in case.
     pub fn stored_accessor(&self, given: &Str) -> Str {
         let folded = fold(given);
         let found = [given, &folded].into_iter().find(|id| self.tokens.contains_key(*id));

@@ -125,7 +125,7 @@ impl History {
         Some(self.records.get(&(key.clone(), *index))?.stamp.time_ms.saturating_add(self.retention.age_ms))
     }
 
-    /// Removes a key's earlier versions up to an index, and returns how many were removed.
+    /// Removes the past versions of `key` up to the Raft index `through`, and returns how many were removed.
     pub fn purge(&mut self, key: &Str, through: u64, exists: bool) -> u64 {
         let is_purged = |undo: &&Arc<Undo>| {
             undo.replaced.as_ref().map_or(undo.index, |replaced| replaced.index) <= through
@@ -134,7 +134,7 @@ impl History {
         for undo in &purged {
             self.remove(key, undo.index);
         }
-        // Keep the newest record without its replaced version, because that record also identifies the current version's writer.
+        // The newest record also names the writer of the current value, so keep it and drop only the old value from it.
         if let Some(newest) = purged
             .last()
             .filter(|newest| !self.counts.contains_key(key) && (exists || newest.index > through))

@@ -34,7 +34,7 @@ pub(crate) struct PeeringIndexes {
     pub rows: u64,
     /// Index of the last change to a trust bundle.
     pub bundles: u64,
-    /// Index of the last change to the imported names or their reachability through the mesh.
+    /// Raft index at which a service was last imported or withdrawn, or gained or lost its mesh instances.
     pub imports: u64,
     /// Index at which an empty table of imported rows was last dropped. Reads of imported rows report at least this index.
     pub dropped: u64,

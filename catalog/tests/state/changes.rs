@@ -1,4 +1,4 @@
-//! Tests that applying the reported changes to a listing from any earlier index yields the current listing.
+//! Tests change queries: an old listing plus the reported changes must equal the current listing.
 
 use crate::support::{any::*, asked::queries, *};
 use catalog::{InstanceChanges, KeyChanges, Store, run_query, snapshot};

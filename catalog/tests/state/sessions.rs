@@ -63,7 +63,7 @@ fn a_lock_has_one_holder_and_a_growing_number() {
     assert_eq!(w.kv(lock("k", "b")), YES);
     let held = entry(&w, "k").unwrap();
     assert_eq!((held.lock_index, held.session.as_deref()), (2, Some("b")));
-    // A plain write keeps the lock's session but not its lock index. Repeating the write is a no-op.
+    // A plain write keeps the lock holder and resets `lock_index`. Repeating the write is a no-op.
     w.kv(KvOp::Set { key: "k".into(), value: "v".into(), flags: 0 });
     let written = entry(&w, "k").unwrap();
     assert_eq!(

@@ -4,7 +4,8 @@ use crate::driver::Driver;
 use gossip::{Core, NodeId};
 use std::sync::Arc;
 
-/// Probes each earlier run of this member until that run is down. If it responds, this member is a clone and yields the name.
+/// Handles name conflicts by probing the other process with this member's node ID. If it responds, this member is a clone and gives up the
+/// name.
 pub(crate) async fn watch(driver: Arc<Driver>) {
     let watching = async {
         loop {

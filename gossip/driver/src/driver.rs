@@ -94,7 +94,7 @@ pub(crate) struct Driver {
     packets: mpsc::Sender<(SocketAddr, Vec<u8>)>,
     pub(crate) streams_in: Semaphore,
     streams_out: Semaphore,
-    /// Serializes writes of the pool's files. Keys change only while holding a turn of this queue.
+    /// Serializes writes of the pool's files. It also acts as the lock for keyring changes.
     disk: disk::Queue,
     /// Notified when the keys in use are not yet saved to the keyring file.
     pub(crate) keys_unsaved: Notify,
@@ -264,7 +264,7 @@ impl Driver {
             }
         }
         self.publish(&mut state, now);
-        // Notify even if the deadline moved later, as after each acked probe, to avoid a spurious wakeup at the old deadline.
+        // Reschedule the timer task even if the deadline moved later, so that it does not wake at the old deadline for nothing.
         if self.deadline(&state) != deadline {
             self.timers.notify_one();
         }
@@ -393,8 +393,7 @@ impl Driver {
         }
     }
 
-    /// Checks that `to` is still a server in the datacenter of the WAN member `former`. Cluster IDs do not protect against a server
-    /// of an unrelated datacenter that reuses the address.
+    /// Before rejoining the WAN member `former`, checks that its address `to` has not been reused by a server of another datacenter.
     async fn check_datacenter(&self, to: SocketAddr, former: &str) -> Result<(), String> {
         let response =
             self.exchange(to, &Core::peek_request(false), STREAM_LIMIT).await.map_err(|e| e.to_string())?;

@@ -63,7 +63,7 @@ pub(crate) async fn tick(driver: Arc<Driver>) {
     }
 }
 
-/// Persists the member snapshot on changes, and retries failed writes. `written` is the file's intended content.
+/// Writes the member snapshot whenever it changes, and retries failed writes. `written` is the snapshot last passed to the disk.
 pub(crate) async fn persist(
     driver: Arc<Driver>,
     path: PathBuf,

@@ -66,8 +66,8 @@ impl Core {
             return;
         }
         if self.claim.replace(claim).is_some_and(|old| old.cluster != claim.cluster) {
-            // Reap the old cluster's dead members, so that they are not contacted again. Taking a new identity then removes this member
-            // from the old cluster, and escapes the new cluster's exclusion of the old identity.
+            // Switch clusters. Forget the old cluster's dead members, and take a new identity: the old one may be blocked in the new
+            // cluster.
             self.roster.reap(now, Duration::ZERO, Duration::ZERO);
             self.rumoured_bump = self.rumoured_bump.max(self.id().bump() + 1);
             self.supersede_reported_identity(now);
@@ -92,7 +92,7 @@ impl Core {
         }
     }
 
-    /// The live servers in the roster, except those superseded by a later run in `newer`.
+    /// The live servers in the member table, except those that have restarted according to a peer's state `newer`.
     fn servers(&self, newer: &[SyncEntry<'_>]) -> Vec<Server> {
         let current =
             self.roster.nodes().filter(|n| n.active).filter_map(|n| n.meta.as_ref().filter(|m| m.id == n.id));
@@ -141,7 +141,7 @@ impl Core {
     pub(super) fn refusal_of(&self, meta: &Meta, newer: &[SyncEntry<'_>]) -> Option<Refusal> {
         let claim = meta.claim.filter(|claim| Some(claim.cluster) != self.cluster())?;
         let datacenter = meta.datacenter();
-        // A server of another datacenter may still switch clusters while it has no Raft log.
+        // Accept a member of another datacenter that has no Raft log, because it may yet switch to the right cluster.
         let ours = self.conflicting_cluster(&datacenter, claim.cluster, newer)?;
         (claim.has_log || datacenter == self.meta.datacenter()).then(|| Refusal {
             name: meta.name.clone(),

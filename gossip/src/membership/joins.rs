@@ -28,7 +28,7 @@ pub(super) enum Via {
     Gossip,
     /// From a state exchange with a member that was not known to be alive.
     Introduction,
-    /// Incidentally, from a packet header or a routine push/pull. The member that accepted the join is responsible for announcing it.
+    /// The member was seen in a packet header or a routine push/pull, so announcing its join is not this member's job.
     Incidental,
 }
 
@@ -52,8 +52,7 @@ pub(super) struct Joins {
     released: Option<(Duration, Duration)>,
     /// The joiners in the last announced batch. Some of the pool does not know these members yet.
     newcomers: BTreeSet<NodeId>,
-    /// Joiners learned incidentally before their batch arrived. They are still relayed with the batch, or the ring successor would miss
-    /// them.
+    /// New members that we saw before their join batch arrived. We must still relay them with that batch.
     early: BTreeSet<NodeId>,
     /// Joins to relay once their records arrive, or at `batch_at` at the latest.
     batch: BTreeSet<NodeId>,
@@ -195,7 +194,7 @@ impl Core {
             }
         }
         let mut peers = self.relay_peers(now, &batch);
-        // Also send the batch to recent joiners. They know only the members that joined earlier, and other relays may not know them yet.
+        // Also send the batch to recent joiners, which the other relays may not know yet.
         let newcomers = take(&mut self.joins.newcomers);
         let lacks_some = |id: &&NodeId| batch.iter().any(|other| other != *id);
         peers.extend(newcomers.union(&self.joins.held).filter(lacks_some));
@@ -209,8 +208,8 @@ impl Core {
         }
     }
 
-    /// Picks a batch's relay targets: the ring successor, plus random members up to the gossip fanout. Joiners in `batch` do not count as
-    /// the successor, because the member that they joined through sends them the batch.
+    /// Picks the members to relay a join batch to: the ring successor, plus random members up to the gossip fanout. The successor is never
+    /// one of the batch's own joiners, which receive the batch directly.
     fn relay_peers(&mut self, now: Duration, batch: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let own = self.id();
         let after = self.roster.ring().after(&own.key()).take(BATCH_MAX + super::spread::SUCCESSORS_MAX);
@@ -244,7 +243,7 @@ impl Core {
         }
     }
 
-    /// Records that a state exchange started with `peer` has added `news` members.
+    /// Records that a push/pull with `peer` discovered `added` members. If `peer` had invited it and they are many, relays the invitation.
     pub(super) fn exchanged(&mut self, now: Duration, peer: NodeId, added: usize) {
         if self.joins.inviter.take_if(|inviter| *inviter == peer).is_some() && added >= INVITATION_ADDED_MIN {
             self.invite(now);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Maximum concurrent indirect probes on behalf of other members.
 const RELAYS_MAX: usize = 256;
-/// Minimum probe intervals between sweeps (extra probes) triggered by other members' suspicions.
+/// Minimum number of probe intervals between the extra probes that other members' suspicions trigger.
 const SWEEP_INTERVALS: u32 = 4;
 
 #[derive(Clone, Default, Debug)]
@@ -22,7 +22,7 @@ pub(super) struct Probe {
     answered_directly: bool,
     /// Whether the probed member's host refused the TCP fallback connection.
     refused: bool,
-    /// The number of acks received directly, indirectly or over TCP, and whether any came over TCP.
+    /// The number of acks for the current probe, whether direct, indirect or over TCP.
     acks: u8,
     answered_by_tcp: bool,
     ping_reqs: u32,
@@ -66,7 +66,7 @@ impl Core {
         });
     }
 
-    /// Keeps foca's view nonempty if and only if there are peers, because foca probes only while its view is nonempty.
+    /// Starts or stops foca's probe cycle, by giving foca one peer if the pool has any, and none otherwise.
     pub(super) fn start_or_stop_probing(&mut self, now: Duration) {
         if (self.members_alive() > 1) != (self.foca.num_members() > 0) {
             let peer = self.random_peers(1, None);

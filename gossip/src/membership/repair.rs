@@ -5,7 +5,7 @@ use crate::NodeId;
 use poll::Backoff;
 use std::time::Duration;
 
-/// The most suspects at which membership views are still compared with peers. With more, the views are about to change anyway.
+/// Above this many suspects, anti-entropy repair is skipped, because the membership is about to change anyway.
 const SETTLED_SUSPECTS_MAX: usize = 16;
 
 /// The state of membership digest comparisons since our view last changed.
@@ -33,7 +33,7 @@ impl Core {
         let members = self.members_alive();
         let moment =
             self.timing.exchange_pause(members).max(self.timing.join_pause(members) * 2) + self.lag.slack();
-        // Require a persistent difference: joiners and the member that accepted them are ahead of the pool until the next join batch.
+        // In a large pool, repair only if the digests differ repeatedly. Batched joins make them differ briefly.
         if self.is_large(0) && self.repair.differed.replace(now).is_none_or(|at| now > at + moment * 2) {
             self.repair.since = now;
         }
@@ -47,8 +47,8 @@ impl Core {
         }
     }
 
-    /// Runs `learn` without counting its changes as view churn in a large pool. Otherwise a member that missed many joins, and
-    /// discovers them one by one, would never consider its view stable.
+    /// Runs `learn` without restarting the wait for a stable view. In a large pool, a member that discovers missed joins one by one would
+    /// otherwise never start a repair.
     pub(super) fn incidentally(&mut self, learn: impl FnOnce(&mut Self)) {
         let is_current = self.repair.digest == self.roster.digest();
         learn(self);

@@ -204,7 +204,7 @@ impl Core {
     /// Returns a rejection if the peer's state must not be merged, or not yet.
     fn reject_state(&mut self, now: Duration, entries: &[SyncEntry<'_>], join: bool) -> Option<Vec<u8>> {
         let peer = Meta::decode(entries.first()?.record).ok()?;
-        // An unknown peer that is reconnecting to this address's previous owner must not pull this member into its pool.
+        // Reject a stranger that is trying to reconnect to the previous owner of our address. Merging would join two unrelated pools.
         let own = self.id();
         let seeks_another = entries.iter().any(|e| e.id.key() == own.key() && !e.id.same_member(&own));
         let shares_cluster = self.claim.is_some() && self.cluster() == peer.claim.map(|claim| claim.cluster);

@@ -44,7 +44,7 @@ impl Core {
         }
         if let Some((old, was_active, _)) = known.filter(|(old, ..)| *old != id) {
             self.forget_run(&old);
-            // Leave a returning member to `up` below. Replacing its identity here would briefly report it as failed.
+            // Skip this if a failed member is rejoining: `up` below replaces its identity without emitting a spurious failure event.
             if was_active || state == State::Down {
                 self.roster.renamed(id, now);
             }
@@ -84,8 +84,7 @@ impl Core {
     fn start_suspicion(&mut self, now: Duration, id: NodeId, incarnation: Incarnation) {
         let members = self.members_alive();
         let mut suspicion = Suspicion::new(incarnation, now, &self.timing, members);
-        // Ping the suspect with a probability that yields about three pingers per required confirmation. The ping notifies the suspect,
-        // and a timeout confirms the suspicion.
+        // Some members ping the suspect: about three for each confirmation needed. If the ping times out, they confirm the suspicion.
         if self.rng.random_range(0..members.max(1)) < 3 * (Suspicion::wanted(&self.timing, members) + 1) {
             suspicion.ping_deadline =
                 Some(now + self.timing.probe_timeout * self.awareness.factor() + self.lag.slack());
@@ -171,8 +170,8 @@ impl Core {
             self.suspicions.values().map(Suspicion::due).min().unwrap_or(Duration::MAX);
     }
 
-    /// Whether suspecting `id` more likely indicates a local fault: packets arrive, but our probes fail and no member confirms. The
-    /// timeout is then scaled by the local health factor.
+    /// Whether our suspicion of `id` is probably our own fault: we still receive packets, and no other member has confirmed it. If so, the
+    /// suspicion timeout is extended by Lifeguard's local health factor.
     fn is_likely_local_fault(&self, now: Duration, id: &NodeId) -> bool {
         let longest = self.timing.suspicion_bounds(self.members_alive()).0 * self.awareness.factor();
         self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX
@@ -199,7 +198,7 @@ impl Core {
     }
 
     fn apply_self_update(&mut self, now: Duration, update: Member<NodeId>) {
-        // After announcing our own leave as a down update, there is nothing to refute.
+        // Refute only until our own graceful leave has been broadcast.
         if matches!(self.leave, Leave::No | Leave::Announcing { .. }) {
             self.with_foca(now, |foca, sink| foca.apply_many(std::iter::once(update), false, sink));
         }

@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
 /// After a compaction, pause for this multiple of its duration.
 const COMPACT_PAUSE_FACTOR: u32 = 10;
-/// Compaction interval for a disk that is only nearly full and has no segment to purge.
+/// Interval between log compactions while the disk is nearly full but no log segment can be purged.
 const IDLE_COMPACT_PAUSE: Duration = Duration::from_secs(60);
 
 /// Monitors this server's disk. A fatal failure of the Raft log ends the task and stops the agent.

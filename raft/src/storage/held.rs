@@ -55,7 +55,7 @@ impl File for Held {
     }
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         if offset == 0 {
-            // Write the header through: a log without a header is rejected, whereas this fault should only lose the tail.
+            // Do not buffer the segment header: this fault should lose the log's tail, not make the log unreadable.
             return self.file.write_at(buf, offset);
         }
         let mut pending = self.pending.lock();

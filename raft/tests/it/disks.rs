@@ -283,7 +283,7 @@ async fn a_follower_that_cannot_store_entries_does_not_pass_for_current() {
         fault(disk);
         let is_cut_off = || follower.since_leader_contact() > Some(Duration::from_secs(5));
         let (mut index, begun) = (0, Instant::now());
-        // The follower may still apply some entries that are only in memory.
+        // Keep writing until the follower stalls. It can apply some entries from memory before its disk fault shows.
         while !(follower.is_stalled() && is_cut_off()) {
             assert!(begun.elapsed() < Duration::from_secs(60), "fault {kind} does not stall it");
             index = servers[at].propose(large(0)).await.unwrap().0;

@@ -71,7 +71,7 @@ impl AclTable {
         }
     }
 
-    /// Whether the command's policy or role links, in the order that the user gave them, are not sorted by ID.
+    /// Whether the command lists its policies or roles in an order other than by ID.
     pub fn has_unsorted_links(&self, command: &AclCommand) -> bool {
         let is_unsorted = |links: &[AclLink], id_of: &dyn Fn(&str) -> Option<Str>| {
             links.len() > 1

@@ -79,8 +79,8 @@ pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> 
     Ok(())
 }
 
-/// Rejects deleting a JWT provider that another namespace uses. Runs before proposing, because apply does not check other namespaces when
-/// it deletes from the default namespace.
+/// Rejects deleting a JWT provider that an entry in any namespace still references. The leader calls this before proposing, because the
+/// check during apply can miss other namespaces.
 pub(crate) fn check_provider_deletion(all: &Scoped<EntryTable>, owner: &Tenancy, key: &EntryKey) -> Checked {
     if key.kind != EntryKind::JwtProvider {
         return Ok(());
@@ -183,7 +183,7 @@ fn all_services(view: &View<'_>, owner: &Tenancy, table: &EntryTable) -> BTreeSe
     out
 }
 
-/// Resolves a gateway's service reference. `None` if it names a tenancy explicitly and the view covers only one tenancy.
+/// Resolves a gateway's reference to a service. Returns `None` for an explicit namespace or partition if `view` has only one tenancy.
 fn resolve_service(view: &View<'_>, owner: &Tenancy, service: &ServiceRef) -> Option<ServiceKey> {
     let is_visible = !(view.is_alone() && service.names_its_owner());
     is_visible.then(|| (view.owner(owner, &service.namespace, &service.partition), fold(service)))
@@ -219,7 +219,7 @@ impl<'a> GraphChecker<'a> {
                 self.check_services(services.collect())
             }
             EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver => {
-                // Only chains that lead to this service are affected, not its former targets.
+                // Revalidate the discovery chains that reach this service. The entry's former targets cannot have become invalid.
                 self.check_services(self.affected(own()))
             }
             EntryKind::ServiceIntentions => {
@@ -370,7 +370,7 @@ impl<'a> GraphChecker<'a> {
                 }
             }
         }
-        // Skip TCP listeners, which can pass any protocol through, unless the original validation rules apply.
+        // A TCP listener accepts a service of any protocol. Only [`Rules::Original`] revalidates it.
         let is_affected = |l: &IngressListener| l.protocol != "tcp" || self.view.rules() == Rules::Original;
         gateways
             .into_iter()

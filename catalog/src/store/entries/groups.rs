@@ -1,4 +1,4 @@
-//! Validates sameness groups and references to them. Logs of earlier releases contain neither, so this can run during apply.
+//! Validates sameness groups and references to them. Running this during apply is safe, because older logs contain no groups.
 
 use super::EntryTable;
 use service_config::{View, sameness};

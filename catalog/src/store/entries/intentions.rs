@@ -12,8 +12,10 @@ use types::{
 };
 
 impl Scoped<EntryTable> {
-    /// Returns the intentions for `owner`'s services, including `*/*`, filtered to the requested sources. Except in a listing, sameness
-    /// groups are expanded, so that no proxy or older agent mistakes a group source for a local source.
+    /// Returns the intentions for `owner`'s services, including `*/*`, that match `about` and `names`.
+    ///
+    /// Except in a listing, sameness groups are expanded into their members. A proxy or an older agent would take a group for a local
+    /// source.
     pub fn read_intentions(
         &self,
         owner: &Tenancy,
@@ -69,7 +71,8 @@ impl Scoped<EntryTable> {
         let all = || body.sources.iter().chain(&body.dry_run_sources);
         let (mut sources, mut dry_run_sources) = if all().any(|s| !s.sameness_group.is_empty()) {
             let view = View::new(self, &entry.tenancy);
-            // Expand enforced and dry-run sources together, because an enforced source overrides a member of a dry-run sameness group.
+            // Expand the dry-run sources together with the enforced ones, which take precedence over the members of a dry-run sameness
+            // group.
             let dry_run = match body.dry_run_sources.is_empty() {
                 true => Vec::new(),
                 false => expand_sources(&view, &with_dry_run(body, &entry.tenancy)),

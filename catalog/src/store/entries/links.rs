@@ -18,7 +18,7 @@ pub(super) struct Link {
     pub partition: Str,
 }
 
-/// Config entry references, by lower-cased service name. `None` is never stored: it is the lower bound for range scans.
+/// The config entries that reference each service, by lower-cased service name. `None` serves only as a range scan's lower bound.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Links(OrdSet<(Str, Option<Link>)>);
 

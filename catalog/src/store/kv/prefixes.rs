@@ -135,8 +135,8 @@ impl KvTable {
         }
     }
 
-    /// Merges a block into its predecessor when the block's first key is reaped. A block may keep a reaped tombstone's index, because every
-    /// prefix index is at least `reaped` anyway.
+    /// Merges the block that starts at `key` into its predecessor, once that key's tombstone is reaped. The cached index may still come
+    /// from the tombstone, which is harmless: no prefix reports an index below `reaped`.
     pub(super) fn merge_block(&mut self, key: &Str) {
         if let Some(index) = self.blocks.remove(key) {
             self.raise_block(key, index);

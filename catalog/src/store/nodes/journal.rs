@@ -10,7 +10,7 @@ use types::{Str, query::ServiceLookup};
 
 /// Limit on the estimated memory that the journal retains.
 const BYTES_MAX: usize = 16 << 20;
-/// Estimated size of a change, excluding its strings. It also bounds the journal's length and scan time.
+/// The size charged for each journal record, in addition to its strings. Charging it also bounds the number of records.
 const CHANGE_BYTES: usize = 2048;
 const CHECK_BYTES: usize = 256;
 
@@ -28,7 +28,7 @@ pub(crate) struct GroupId {
 pub(crate) struct Change {
     pub index: u64,
     pub group: GroupId,
-    /// A Raft index since which the instance group was unchanged, up to this change at `index`.
+    /// The instance group did not change between this Raft index and `index`.
     pub previous: u64,
     pub key: InstanceKey,
     pub before: Option<Arc<Instance>>,
@@ -108,16 +108,15 @@ impl Journal {
         }
     }
 
-    /// Returns the previous versions, as of `since`, of a group's changed instances. `None` if the journal does not reach back that
-    /// far.
+    /// Returns the instances of `group` that changed after `since`, each as it was at `since`. `None` if the journal is too short.
     pub fn changed_after(
         &self,
         group: &GroupId,
         since: u64,
     ) -> Option<BTreeMap<&InstanceKey, Option<&Arc<Instance>>>> {
         let mut found = BTreeMap::new();
-        // The group is known to be unchanged from `since` to this index, so evicting busy services' changes does not affect an idle
-        // service.
+        // The index up to which the group is known to be unchanged. The journal must reach back only this far, so idle services survive
+        // eviction.
         let mut quiet_until = since;
         for change in self.changes.iter().rev() {
             if change.index <= quiet_until {

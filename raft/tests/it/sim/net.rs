@@ -20,7 +20,7 @@ struct State {
     cut: BTreeSet<(ServerId, ServerId)>,
     loss: f64,
     delay_max_ms: u64,
-    /// The receiver, minimum size and delay of the next request to delay.
+    /// A one-off delay for a request: its receiver, the minimum size that it must have, and the delay.
     late: Option<(ServerId, usize, Duration)>,
 }
 
