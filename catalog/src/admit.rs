@@ -135,7 +135,7 @@ impl Store {
                     None => self.admit_deletion(&export.tenancy(), &key_of(&export.tenancy()))?,
                 }
                 // Keep a no-op out of the log. After this error, the sender reads the resource to determine its response.
-                let answer = self.would_answer(command);
+                let answer = self.dry_run(command);
                 let changes = matches!(
                     answer,
                     CommandResponse::Export(ExportOutcome::Stored(_) | ExportOutcome::Deleted)

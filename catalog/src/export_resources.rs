@@ -74,14 +74,14 @@ impl Store {
         let is_due = stored.rows.is_empty()
             && ExportSet::open(owner, &stored).is_ok_and(|set| !set.rows().is_empty())
             && stored.entry.is_some_and(|old| !old.says_the_same(entry))
-            && self.would_answer(&command.clone().renewed()) == CommandResponse::Bool(true);
+            && self.dry_run(&command.clone().renewed()) == CommandResponse::Bool(true);
         let (partition, change) = (Str::new(owner.partition()), ExportChange::Convert);
         is_due
             .then(|| Command::Export(Box::new(ExportCommand { partition, change, version: Str::default() })))
     }
 
     /// Dry-runs a command on a copy of the state. This keeps failing format 4 writes out of the log, where they would block a downgrade.
-    pub(crate) fn would_answer(&self, command: &Command) -> CommandResponse {
+    pub(crate) fn dry_run(&self, command: &Command) -> CommandResponse {
         self.clone().simulate(command)
     }
 

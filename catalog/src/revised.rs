@@ -101,7 +101,7 @@ impl Store {
             return None;
         }
         let wrapped = Command::Revised(Box::new(command.clone()));
-        let (original, revised) = (self.would_answer(command), self.would_answer(&wrapped));
+        let (original, revised) = (self.dry_run(command), self.dry_run(&wrapped));
         match (is_failure(&original), is_failure(&revised)) {
             (true, true) => {
                 failures.0.push(Failure { position, original, revised });

@@ -175,7 +175,7 @@ pub struct Core {
     suspicions: HashMap<NodeId, Suspicion, ahash::RandomState>,
     /// The earliest deadline of any suspicion.
     next_suspicion_check: Duration,
-    judgment_deferred: bool,
+    failures_deferred: bool,
     /// When the last datagram arrived.
     last_received: Duration,
     awareness: Awareness,
@@ -198,7 +198,7 @@ pub struct Core {
     leave: Leave,
     informant: Option<NodeId>,
     /// The highest generation (`bump`) that any member has reported for our address.
-    rumoured_bump: u64,
+    reported_bump: u64,
     next_reap: Duration,
     next_gossip: Duration,
     next_tick: Duration,
@@ -249,7 +249,7 @@ impl Core {
             udp: udp::UdpHealth::default(),
             suspicions: HashMap::default(),
             next_suspicion_check: now,
-            judgment_deferred: false,
+            failures_deferred: false,
             last_received: now,
             probe: Probe::default(),
             rounds: Schedule::default(),
@@ -264,7 +264,7 @@ impl Core {
             pruned: BTreeMap::new(),
             leave: Leave::No,
             informant: None,
-            rumoured_bump: 0,
+            reported_bump: 0,
             next_reap: now,
             repair: repair::Repair::default(),
             next_gossip: now,

@@ -152,7 +152,7 @@ pub(crate) struct Roster {
     /// The number of records with each status.
     counts: [usize; 5],
     /// For each reused address, the previous member's name and when it was replaced. Kept until the new owner's record arrives.
-    formers: BTreeMap<AddrKey, (Str, Duration)>,
+    reused_addresses: BTreeMap<AddrKey, (Str, Duration)>,
     /// Lower bounds on when any remembered member failed (index 0) or left (index 1).
     oldest_gone: [Option<Duration>; 2],
     conflicts: BTreeSet<(Str, NodeId)>,
@@ -303,13 +303,13 @@ impl Roster {
             former
         });
         if let Some(meta) = former.flatten() {
-            self.formers.insert(new.key(), (meta.name.clone(), now));
+            self.reused_addresses.insert(new.key(), (meta.name.clone(), now));
         }
     }
 
     /// Settles the fate of the previous member at a reused address: removes it if the new member has its node ID, or else marks it failed.
     fn resolve_former(&mut self, addr: &AddrKey) {
-        let Some((name, _)) = self.formers.remove(addr) else { return };
+        let Some((name, _)) = self.reused_addresses.remove(addr) else { return };
         let Some(node) = self.nodes.get(addr) else { return };
         let id = node.meta.as_ref().map(Meta::node_id).unwrap_or_default();
         let Some(record) = self.names.get(&name).filter(|r| r.id().key() == *addr).cloned() else { return };
@@ -479,7 +479,7 @@ impl Roster {
 
     /// The earliest time at which [`Self::reap`] may find an entry to remove.
     pub(crate) fn reap_deadline(&self, failed_after: Duration, left_after: Duration) -> Option<Duration> {
-        if !self.formers.is_empty() || !self.moved_runs.is_empty() {
+        if !self.reused_addresses.is_empty() || !self.moved_runs.is_empty() {
             return Some(Duration::ZERO);
         }
         let timeouts = self.oldest_gone.iter().zip([failed_after, left_after]);
@@ -515,7 +515,8 @@ impl Roster {
     /// Expires the grace periods of reused addresses and of moved members' old addresses.
     fn expire_grace_periods(&mut self, now: Duration) {
         let expired = |since: Duration, limit: Duration| now.saturating_sub(since) >= limit;
-        let unknown = self.formers.iter().filter(|(_, (_, since))| expired(*since, REUSED_ADDRESS_GRACE));
+        let unknown =
+            self.reused_addresses.iter().filter(|(_, (_, since))| expired(*since, REUSED_ADDRESS_GRACE));
         for addr in unknown.map(|(addr, _)| *addr).collect::<Vec<_>>() {
             self.resolve_former(&addr);
         }

@@ -14,11 +14,11 @@ pub(crate) struct Suspicion {
     /// The suspect's host refused our TCP connection.
     refused: bool,
     /// The deadline was already extended for local scheduling delay.
-    excused: bool,
+    was_extended: bool,
     /// The deadline for the suspect's response to our ping, after which we confirm the suspicion.
     pub(crate) ping_deadline: Option<Duration>,
     /// How long before the deadline to send the next final ping.
-    pub(crate) last_call: Option<Duration>,
+    pub(crate) final_ping: Option<Duration>,
 }
 
 impl Suspicion {
@@ -29,9 +29,9 @@ impl Suspicion {
             deadline: now,
             from: Vec::new(),
             refused: false,
-            excused: false,
+            was_extended: false,
             ping_deadline: None,
-            last_call: None,
+            final_ping: None,
         };
         new.reschedule(timing, members);
         new
@@ -64,7 +64,7 @@ impl Suspicion {
     }
 
     /// Whether `member` is the only accuser, with no other evidence for the suspicion.
-    pub(crate) fn rests_on(&self, member: &NodeId) -> bool {
+    pub(crate) fn has_sole_accuser(&self, member: &NodeId) -> bool {
         !self.refused && self.from.iter().all(|by| *by == member.short())
     }
 
@@ -74,25 +74,25 @@ impl Suspicion {
 
     /// Postpones the deadline. A later confirmation recomputes it.
     pub(crate) fn postpone(&mut self, until: Duration) {
-        (self.deadline, self.last_call) = (until, None);
+        (self.deadline, self.final_ping) = (until, None);
     }
 
     /// Extends the deadline by `grace`, at most once, and not if the suspect's host refused a connection. Returns whether it did.
-    pub(crate) fn excuse(&mut self, now: Duration, grace: Duration) -> bool {
-        let excuses = !grace.is_zero() && !self.refused && !self.excused;
-        if excuses {
-            self.excused = true;
+    pub(crate) fn extend_once(&mut self, now: Duration, grace: Duration) -> bool {
+        let extends = !grace.is_zero() && !self.refused && !self.was_extended;
+        if extends {
+            self.was_extended = true;
             self.postpone(now + grace);
         }
-        excuses
+        extends
     }
 
     /// Returns whether one of the final pings before the deadline is due. If so, schedules the next, `apart` later.
-    pub(crate) fn take_call(&mut self, now: Duration, apart: Duration) -> bool {
+    pub(crate) fn take_final_ping(&mut self, now: Duration, apart: Duration) -> bool {
         let left = self.deadline.saturating_sub(now);
-        let Some(before) = self.last_call.take_if(|before| left <= *before) else { return false };
+        let Some(before) = self.final_ping.take_if(|before| left <= *before) else { return false };
         let mut later = std::iter::successors(Some(before), |b| b.checked_sub(apart).filter(|next| next < b));
-        self.last_call = later.find(|b| *b < left).filter(|b| !b.is_zero());
+        self.final_ping = later.find(|b| *b < left).filter(|b| !b.is_zero());
         true
     }
 
@@ -103,7 +103,7 @@ impl Suspicion {
 
     /// The earliest of the suspicion deadline, the next final ping and the pending ping's timeout.
     pub(crate) fn due(&self) -> Duration {
-        let end = self.deadline.saturating_sub(self.last_call.unwrap_or_default());
+        let end = self.deadline.saturating_sub(self.final_ping.unwrap_or_default());
         self.ping_deadline.map_or(end, |at| at.min(end))
     }
 
@@ -115,7 +115,7 @@ impl Suspicion {
             if wanted == 0 { 0.0 } else { ((confirmations + 1) as f64).ln() / ((wanted + 1) as f64).ln() };
         let margin = if self.refused { Duration::ZERO } else { timing.silence_margin(members) };
         let shortened = max.saturating_sub((max - min).mul_f64(share.clamp(0.0, 1.0)));
-        self.excused = false;
+        self.was_extended = false;
         self.deadline = self.start + (shortened + margin).min(max);
     }
 }

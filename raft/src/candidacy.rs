@@ -15,7 +15,7 @@ use tokio::{
 };
 
 /// Cap on the measured vote latency. After a vote, campaigning is suspended for two to four times that latency.
-const PACE_MAX: Duration = Duration::from_secs(4);
+const VOTE_LATENCY_MAX: Duration = Duration::from_secs(4);
 /// How long the response time of a voter is remembered.
 const VOTERS_PACE_FOR: Duration = Duration::from_secs(30);
 
@@ -28,7 +28,7 @@ struct State {
     syncing: usize,
     held_until: Option<Instant>,
     /// The latency of the slowest recent vote response, and when that response arrived.
-    voters_pace: Option<(Duration, Instant)>,
+    vote_latency: Option<(Duration, Instant)>,
     /// The election setting that was last passed to openraft.
     is_enabled: bool,
     rng: SmallRng,
@@ -39,8 +39,8 @@ impl State {
         self.has_disk && self.syncing == 0 && self.held_until.is_none()
     }
 
-    fn voters_pace(&self) -> Duration {
-        self.voters_pace
+    fn vote_latency(&self) -> Duration {
+        self.vote_latency
             .filter(|(_, at)| at.elapsed() < VOTERS_PACE_FOR)
             .map_or(Duration::ZERO, |(pace, _)| pace)
     }
@@ -70,7 +70,7 @@ impl Candidacy {
             has_disk: true,
             syncing: 0,
             held_until: None,
-            voters_pace: None,
+            vote_latency: None,
             is_enabled: false,
             rng: SmallRng::seed_from_u64(seed),
         };
@@ -113,9 +113,10 @@ impl Candidacy {
         let (_syncing, started) = (Syncing(self), Instant::now());
         let result = sync.await;
         self.change(|state| {
-            let voters = if is_candidate { state.voters_pace() } else { Duration::ZERO };
+            let voters = if is_candidate { state.vote_latency() } else { Duration::ZERO };
             // Randomize the backoff, so that the candidates of a split vote do not retry simultaneously.
-            let hold = started.elapsed().max(voters).min(PACE_MAX).mul_f64(state.rng.random_range(2.0..4.0));
+            let hold =
+                started.elapsed().max(voters).min(VOTE_LATENCY_MAX).mul_f64(state.rng.random_range(2.0..4.0));
             state.held_until = state.held_until.max(Some(Instant::now() + hold));
         });
         self.held.notify_one();
@@ -125,8 +126,8 @@ impl Candidacy {
     /// Records a voter's response time.
     pub(crate) fn voter_took(&self, took: Duration) {
         let mut state = self.state.lock();
-        if took > state.voters_pace() {
-            state.voters_pace = Some((took, Instant::now()));
+        if took > state.vote_latency() {
+            state.vote_latency = Some((took, Instant::now()));
         }
     }
 

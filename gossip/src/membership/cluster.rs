@@ -69,7 +69,7 @@ impl Core {
             // Switch clusters. Forget the old cluster's dead members, and take a new identity: the old one may be blocked in the new
             // cluster.
             self.roster.reap(now, Duration::ZERO, Duration::ZERO);
-            self.rumoured_bump = self.rumoured_bump.max(self.id().bump() + 1);
+            self.reported_bump = self.reported_bump.max(self.id().bump() + 1);
             self.supersede_reported_identity(now);
             self.exclude_old_cluster(now);
         } else if self.publish(self.tags.clone(), false).is_ok() && self.is_alone() {

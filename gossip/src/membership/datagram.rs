@@ -198,7 +198,7 @@ impl Core {
 
     pub(super) fn learn_decoded(&mut self, meta: Meta) -> bool {
         if meta.id.addr() == self.id().addr() {
-            self.rumoured_bump = self.rumoured_bump.max(meta.id.bump());
+            self.reported_bump = self.reported_bump.max(meta.id.bump());
             return false;
         }
         let id = meta.id;

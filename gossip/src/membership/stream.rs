@@ -320,7 +320,7 @@ impl Core {
             let version = meta.as_ref().map(|meta| meta.version);
             records.extend(meta);
             if e.id.addr() == own.addr() {
-                self.rumoured_bump = self.rumoured_bump.max(e.id.bump());
+                self.reported_bump = self.reported_bump.max(e.id.bump());
                 buried |= e.id == own && matches!(e.state, SyncState::Failed | SyncState::Left);
                 if e.id == own && e.state == SyncState::Suspect {
                     updates.push(Member::new(e.id, e.incarnation, State::Suspect));

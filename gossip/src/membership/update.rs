@@ -8,17 +8,17 @@ use std::time::Duration;
 
 /// With more suspects than this, suspicion confirmations are not gossiped: they would arrive too late, and double the traffic.
 const CONFIRMED_SUSPECTS_MAX: usize = 256;
-/// About this many members send final pings ("last calls") to a suspect before declaring it failed.
-const LAST_CALLERS: usize = 64;
+/// About this many members send final pings to a suspect before declaring it failed.
+const FINAL_PING_SENDERS: usize = 64;
 /// Number of final pings per member, one probe timeout apart.
-const LAST_CALLS: u32 = 3;
+const FINAL_PINGS: u32 = 3;
 
 impl Core {
     /// Applies `update` if it overrides the member's known state (SWIM, section 4.2). With `spread`, also gossips it.
     pub(super) fn update(&mut self, now: Duration, update: &Member<NodeId>, spread: bool) {
         let (id, incarnation, state) = (*update.id(), update.incarnation(), update.state());
         if id.key() == self.id().key() {
-            self.rumoured_bump = self.rumoured_bump.max(id.bump());
+            self.reported_bump = self.reported_bump.max(id.bump());
             match state {
                 State::Suspect if id == self.id() => self.suspected(now, incarnation),
                 State::Down if id == self.id() => self.declared_dead(now),
@@ -91,8 +91,8 @@ impl Core {
             self.poke(id, incarnation);
         }
         // Schedule final pings: on a lossy link, the suspect may have missed the suspicion, or we may have missed its refutation.
-        if self.rng.random_range(0..members.max(1)) < LAST_CALLERS {
-            suspicion.last_call = Some(self.timing.probe_timeout * LAST_CALLS);
+        if self.rng.random_range(0..members.max(1)) < FINAL_PING_SENDERS {
+            suspicion.final_ping = Some(self.timing.probe_timeout * FINAL_PINGS);
         }
         self.next_suspicion_check = self.next_suspicion_check.min(suspicion.due());
         self.suspicions.insert(id, suspicion);
@@ -138,13 +138,13 @@ impl Core {
         // Sort, because hash map order would make simulations nondeterministic.
         due.sort_unstable();
         // After a stall of this process, a refutation may be waiting in the socket, so defer declaring failures by one tick.
-        self.judgment_deferred = late && !due.is_empty() && !self.judgment_deferred;
-        if self.judgment_deferred {
+        self.failures_deferred = late && !due.is_empty() && !self.failures_deferred;
+        if self.failures_deferred {
             return;
         }
         for (id, incarnation, expired) in due {
             let grace = self.lag.slack() * 2;
-            if expired && self.suspicions.get_mut(&id).is_some_and(|s| s.excuse(now, grace)) {
+            if expired && self.suspicions.get_mut(&id).is_some_and(|s| s.extend_once(now, grace)) {
                 continue;
             }
             if expired && self.is_likely_local_fault(now, &id) {
@@ -158,7 +158,7 @@ impl Core {
                 self.send_message(id, foca::Message::TurnUndead);
             } else if let Some(suspicion) = self.suspicions.get_mut(&id) {
                 let silent = suspicion.ping_deadline.take_if(|at| *at <= now).is_some();
-                if suspicion.take_call(now, self.timing.probe_timeout) {
+                if suspicion.take_final_ping(now, self.timing.probe_timeout) {
                     self.poke(id, incarnation);
                 }
                 if silent {
@@ -176,7 +176,7 @@ impl Core {
         let longest = self.timing.suspicion_bounds(self.members_alive()).0 * self.awareness.factor();
         self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX
             && self.suspicions.get(id).is_some_and(|s| {
-                s.rests_on(&self.id()) && self.last_received > s.start() && now < s.start() + longest
+                s.has_sole_accuser(&self.id()) && self.last_received > s.start() && now < s.start() + longest
             })
     }
 
@@ -207,8 +207,8 @@ impl Core {
     /// Raises our generation if the pool knows a higher generation at our address, as after a clock rollback or data loss.
     pub(super) fn supersede_reported_identity(&mut self, now: Duration) {
         let own = self.id();
-        if self.rumoured_bump > own.bump()
-            && let Some(next) = own.after(self.rumoured_bump)
+        if self.reported_bump > own.bump()
+            && let Some(next) = own.after(self.reported_bump)
         {
             self.with_foca(now, |foca, sink| {
                 foca.change_identity(next, &mut *sink)?;
