@@ -1,13 +1,16 @@
 //! `exec`: runs a command on many nodes, using the KV store and user events.
 
-use super::{Command, Common, Context, Failure, Outcome, event::check_filters};
+use super::{
+    Command, Common, Context, Failure, Outcome,
+    event::check_filters,
+    lock::claim::{call, check_agent},
+};
 use crate::{
     child::Signals,
     flags::{Flag, Kind},
 };
 use api_client::{ApiResponse, Client, ClientError};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use bytes::Bytes;
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -44,7 +47,6 @@ pub(super) static COMMAND: Command = Command {
 /// Name of the user event that announces a remote execution job to agents.
 const EVENT: &str = "_rexec";
 const TTL: Duration = Duration::from_secs(15);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum script size that fits in a KV value.
 const SCRIPT_BYTES_MAX: usize = 384 << 10;
 
@@ -72,7 +74,7 @@ struct Options {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     let options = parse_options(session)?;
-    session.with_link(async |session, link| serve(session, link, &options).await)
+    session.with_link(async |session, client| serve(session, client, &options).await)
 }
 
 fn parse_options(session: &mut Context<'_, '_>) -> Result<Options, Failure> {
@@ -115,23 +117,31 @@ fn parse_options(session: &mut Context<'_, '_>) -> Result<Options, Failure> {
 
 /// The API client and session of one run.
 struct Remote<'a> {
-    link: &'a Client,
+    client: &'a Client,
     /// The job's KV prefix: `<prefix>/<session>/`.
     base: String,
     session: String,
 }
 
 impl Remote<'_> {
-    async fn call(
+    /// Creates a session or fires an event, and returns its ID. `action` is the start of the error message.
+    async fn create(
         &self,
-        method: Method,
         path: &str,
-        more: &[(&'static str, String)],
-        body: impl Into<Bytes>,
-    ) -> Result<ApiResponse, ClientError> {
-        let scope = self.link.scope().into_iter().filter(|(n, _)| *n != "stale");
-        let query: Vec<_> = scope.chain(more.iter().cloned()).collect();
-        self.link.call(method, path, &query, body, REQUEST_TIMEOUT).await
+        query: &[(&'static str, String)],
+        body: String,
+        action: &str,
+    ) -> Result<String, Failure> {
+        #[derive(Deserialize)]
+        struct Created {
+            #[serde(rename = "ID")]
+            id: String,
+        }
+        let answer = call(self.client, Method::PUT, path, query, body).await;
+        let answer = answer.and_then(ApiResponse::ok).map_err(Failure::request(action))?;
+        let created: Created =
+            serde_json::from_slice(&answer).map_err(|e| Failure::new(format!("{action}: {e}")))?;
+        Ok(created.id)
     }
 
     /// Deletes the job's keys and results, and destroys the session.
@@ -142,7 +152,7 @@ impl Remote<'_> {
             [(Method::PUT, session, vec![]), (Method::DELETE, tree, vec![("recurse", String::new())])]
         {
             // Anything left behind is deleted when the session's TTL expires.
-            if let Err(error) = self.call(method, &path, &query, "").await {
+            if let Err(error) = call(self.client, method, &path, &query, "").await {
                 tracing::debug!(%error, "failed to clean up");
             }
         }
@@ -153,7 +163,7 @@ impl Remote<'_> {
         let path = format!("/v1/session/renew/{}", self.session);
         loop {
             tokio::time::sleep(TTL / 3).await;
-            if let Err(e) = self.call(Method::PUT, &path, &[], "").await.and_then(ApiResponse::ok) {
+            if let Err(e) = call(self.client, Method::PUT, &path, &[], "").await.and_then(ApiResponse::ok) {
                 return Failure::new(format!("Session keep-alive failed: {e}"));
             }
         }
@@ -161,35 +171,20 @@ impl Remote<'_> {
 
     async fn value(&self, key: &str) -> Result<Vec<u8>, ClientError> {
         let raw = [("raw", String::new())];
-        let answer = self.call(Method::GET, &format!("/v1/kv/{key}"), &raw, "").await?;
+        let answer = call(self.client, Method::GET, &format!("/v1/kv/{key}"), &raw, "").await?;
         Ok(answer.ok()?.to_vec())
     }
 }
 
-async fn serve(session: &mut Context<'_, '_>, link: &Client, options: &Options) -> Outcome {
-    #[derive(Deserialize)]
-    struct Created {
-        #[serde(rename = "ID")]
-        id: String,
-    }
+async fn serve(session: &mut Context<'_, '_>, client: &Client, options: &Options) -> Outcome {
     let begun = Instant::now();
     let mut signals = Signals::new().map_err(Failure::new)?;
-    link.call(Method::GET, "/v1/agent/self", &[], "", REQUEST_TIMEOUT)
-        .await
-        .and_then(ApiResponse::ok)
-        .map_err(Failure::request("Error querying Consul agent"))?;
+    check_agent(client).await?;
     let body = json!({ "Name": "Remote Exec", "Behavior": "delete", "TTL": format!("{}s", TTL.as_secs()) });
-    let mut remote = Remote { link, base: String::new(), session: String::new() };
-    let created: Created = remote
-        .call(Method::PUT, "/v1/session/create", &[], body.to_string())
-        .await
-        .and_then(ApiResponse::ok)
-        .map_err(Failure::request("Failed to create session"))
-        .and_then(|b| {
-            serde_json::from_slice(&b).map_err(|e| Failure::new(format!("Failed to create session: {e}")))
-        })?;
-    remote.base = format!("{}/{}/", options.prefix, created.id);
-    remote.session = created.id;
+    let mut remote = Remote { client, base: String::new(), session: String::new() };
+    remote.session =
+        remote.create("/v1/session/create", &[], body.to_string(), "Failed to create session").await?;
+    remote.base = format!("{}/{}/", options.prefix, remote.session);
     if options.verbose {
         session.io.say(format!("Created remote execution session: {}", remote.session));
     }
@@ -208,15 +203,9 @@ async fn execute(
     options: &Options,
     begun: Instant,
 ) -> Outcome {
-    #[derive(Deserialize)]
-    struct Fired {
-        #[serde(rename = "ID")]
-        id: String,
-    }
     let job = serde_json::to_string(&options.job).map_err(|e| Failure::new(e.to_string()))?;
     let acquire = [("acquire", remote.session.clone())];
-    let stored = remote
-        .call(Method::PUT, &format!("/v1/kv/{}job", remote.base), &acquire, job)
+    let stored = call(remote.client, Method::PUT, &format!("/v1/kv/{}job", remote.base), &acquire, job)
         .await
         .and_then(ApiResponse::ok)
         .map_err(Failure::request("Failed to create job file"))?;
@@ -233,16 +222,10 @@ async fn execute(
         .filter(|(_, v)| !v.is_empty())
         .collect();
     let payload = json!({ "Prefix": options.prefix, "Session": remote.session });
-    let fired: Fired = remote
-        .call(Method::PUT, &format!("/v1/event/fire/{EVENT}"), &filters, payload.to_string())
-        .await
-        .and_then(ApiResponse::ok)
-        .map_err(Failure::request("Failed to fire event"))
-        .and_then(|b| {
-            serde_json::from_slice(&b).map_err(|e| Failure::new(format!("Failed to fire event: {e}")))
-        })?;
+    let path = format!("/v1/event/fire/{EVENT}");
+    let event = remote.create(&path, &filters, payload.to_string(), "Failed to fire event").await?;
     if options.verbose {
-        session.io.say(format!("Fired remote execution event: {}", fired.id));
+        session.io.say(format!("Fired remote execution event: {event}"));
     }
     let mut seen = Seen::default();
     let mut nodes = Nodes::default();
@@ -252,8 +235,7 @@ async fn execute(
         let left = options.wait.saturating_sub(quiet_since.elapsed()).max(Duration::from_millis(50));
         let mut query = vec![("keys", String::new()), ("wait", format!("{}ms", left.as_millis()))];
         query.extend(after.map(|index| ("index", index.to_string())));
-        let answer = remote
-            .call(Method::GET, &format!("/v1/kv/{}", remote.base), &query, "")
+        let answer = call(remote.client, Method::GET, &format!("/v1/kv/{}", remote.base), &query, "")
             .await
             .map_err(Failure::request("Failed to read results"))?;
         after = Some(answer.index);

@@ -1,6 +1,6 @@
 //! The session and KV operations shared by locks and semaphores.
 
-use super::{mutex, semaphore};
+use super::{Failure, Outcome, mutex, semaphore};
 use api_client::{ApiResponse, Client, ClientError};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -60,6 +60,29 @@ impl Pair {
     }
 }
 
+/// The client's tenancy and datacenter, followed by `extra`. It omits `stale`, because coordination needs current data.
+fn query(client: &Client, extra: &[(&'static str, String)]) -> Vec<(&'static str, String)> {
+    let scope = client.scope().into_iter().filter(|(name, _)| *name != "stale");
+    scope.chain(extra.iter().cloned()).collect()
+}
+
+/// Sends a request in the client's tenancy and datacenter, and returns the response, whatever its status.
+pub(crate) async fn call(
+    client: &Client,
+    method: Method,
+    path: &str,
+    extra: &[(&'static str, String)],
+    body: impl Into<Bytes>,
+) -> Result<ApiResponse, ClientError> {
+    client.call(method, path, &query(client, extra), body, REQUEST_TIMEOUT).await
+}
+
+/// Fails if the agent is unreachable, so that this is reported before a session is created.
+pub(crate) async fn check_agent(client: &Client) -> Outcome {
+    let answer = client.call(Method::GET, "/v1/agent/self", &[], "", REQUEST_TIMEOUT).await;
+    answer.and_then(ApiResponse::ok).map(drop).map_err(Failure::request("Error querying Consul agent"))
+}
+
 /// A KV client with a session.
 pub(crate) struct Kv<'a> {
     client: &'a Client,
@@ -78,19 +101,10 @@ impl<'a> Kv<'a> {
         if delete {
             body["Behavior"] = "delete".into();
         }
-        let query: Vec<_> = client.scope().into_iter().filter(|(n, _)| *n != "stale").collect();
-        let answer = client
-            .call(Method::PUT, "/v1/session/create", &query, body.to_string(), REQUEST_TIMEOUT)
-            .await
-            .and_then(ApiResponse::ok)
-            .map_err(|e| e.to_string())?;
+        let answer = call(client, Method::PUT, "/v1/session/create", &[], body.to_string()).await;
+        let answer = answer.and_then(ApiResponse::ok).map_err(|e| e.to_string())?;
         let created: Created = serde_json::from_slice(&answer).map_err(|e| e.to_string())?;
         Ok(Self { client, session: created.id })
-    }
-
-    fn query(&self, extra: &[(&'static str, String)]) -> Vec<(&'static str, String)> {
-        let scope = self.client.scope().into_iter().filter(|(n, _)| *n != "stale");
-        scope.chain(extra.iter().cloned()).collect()
     }
 
     /// Renews the session while polled. Returns only when the session can no longer be renewed.
@@ -100,7 +114,7 @@ impl<'a> Kv<'a> {
         loop {
             let failing = renewed.elapsed() > TTL / 2;
             tokio::time::sleep(if failing { Duration::from_secs(1) } else { TTL / 2 }).await;
-            let answer = self.client.call(Method::PUT, &path, &self.query(&[]), "", TTL / 2).await;
+            let answer = self.client.call(Method::PUT, &path, &query(self.client, &[]), "", TTL / 2).await;
             match answer {
                 Ok(answer) if answer.status == 200 => renewed = Instant::now(),
                 Ok(answer) if answer.status == 404 => {
@@ -121,8 +135,7 @@ impl<'a> Kv<'a> {
     /// Destroys the session. If that fails, the session expires by its TTL.
     pub(crate) async fn destroy(&self) {
         let path = format!("/v1/session/destroy/{}", self.session);
-        if let Err(error) = self.client.call(Method::PUT, &path, &self.query(&[]), "", REQUEST_TIMEOUT).await
-        {
+        if let Err(error) = call(self.client, Method::PUT, &path, &[], "").await {
             tracing::debug!(%error, "failed to destroy the session");
         }
     }
@@ -146,17 +159,16 @@ impl<'a> Kv<'a> {
         if let Some(index) = after {
             extra.extend([("index", index.to_string()), ("wait", format!("{}ms", wait.as_millis()))]);
         }
-        let answer = self
-            .client
-            .call(Method::GET, &format!("/v1/kv/{key}"), &self.query(&extra), "", wait * 2 + REQUEST_TIMEOUT)
-            .await?;
+        let path = format!("/v1/kv/{key}");
+        let timeout = wait * 2 + REQUEST_TIMEOUT;
+        let answer = self.client.call(Method::GET, &path, &query(self.client, &extra), "", timeout).await?;
         let index = answer.index;
         if answer.status == 404 {
             return Ok((Vec::new(), index));
         }
         let body = answer.ok()?;
         let pairs = serde_json::from_slice(&body)
-            .map_err(|e| ClientError::Decode { url: format!("/v1/kv/{key}"), reason: e.to_string() })?;
+            .map_err(|e| ClientError::Decode { url: path, reason: e.to_string() })?;
         Ok((pairs, index))
     }
 
@@ -174,25 +186,16 @@ impl<'a> Kv<'a> {
         condition: (&'static str, String),
         body: impl Into<Bytes>,
     ) -> Result<bool, ClientError> {
-        let query = self.query(&[condition, ("flags", flags.to_string())]);
-        let answer = self
-            .client
-            .call(Method::PUT, &format!("/v1/kv/{key}"), &query, body, REQUEST_TIMEOUT)
-            .await?
-            .ok()?;
-        Ok(answer.trim_ascii() == b"true")
+        let extra = [condition, ("flags", flags.to_string())];
+        let answer = call(self.client, Method::PUT, &format!("/v1/kv/{key}"), &extra, body).await?;
+        Ok(answer.ok()?.trim_ascii() == b"true")
     }
 
     /// Deletes a key, with a check-and-set if `index` is set. Returns whether the deletion was applied.
     pub(super) async fn delete(&self, key: &str, index: Option<u64>) -> Result<bool, ClientError> {
         let extra: Vec<_> = index.map(|i| ("cas", i.to_string())).into_iter().collect();
-        let query = self.query(&extra);
-        let answer = self
-            .client
-            .call(Method::DELETE, &format!("/v1/kv/{key}"), &query, "", REQUEST_TIMEOUT)
-            .await?
-            .ok()?;
-        Ok(answer.trim_ascii() == b"true")
+        let answer = call(self.client, Method::DELETE, &format!("/v1/kv/{key}"), &extra, "").await?;
+        Ok(answer.ok()?.trim_ascii() == b"true")
     }
 }
 

@@ -10,8 +10,8 @@ use crate::{
     child::{ChildProcess, Signals, Stdin},
     flags::{Flag, Kind},
 };
-use api_client::{ApiResponse, Client};
-use claim::{Claim, Kv, LockError};
+use api_client::Client;
+use claim::{Claim, Kv, LockError, check_agent};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -72,14 +72,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
 
 fn parse_options(session: &Context<'_, '_>) -> Result<Options, Failure> {
     let flags = &session.flags;
-    let [prefix, child @ ..] = flags.args.as_slice() else {
+    let Some((prefix, child @ [_, ..])) = flags.args.split_first() else {
         return Err(Failure::new("Key prefix and child command must be specified")
             .advise("For example: lock jobs/backup ./backup.sh"));
     };
-    if child.is_empty() {
-        return Err(Failure::new("Key prefix and child command must be specified")
-            .advise("For example: lock jobs/backup ./backup.sh"));
-    }
     let limit = match flags.number::<i64>("n").unwrap_or(1) {
         n if n <= 0 => return Err(Failure::new("Lock holder limit must be positive")),
         n => u32::try_from(n).unwrap_or(u32::MAX),
@@ -140,12 +136,7 @@ async fn serve(session: &mut Context<'_, '_>, client: &Client, options: &Options
             n => format!("Setting up semaphore (limit {n}) at prefix: {}", options.prefix),
         },
     );
-    // Report an unreachable agent before creating the session.
-    client
-        .call(http::Method::GET, "/v1/agent/self", &[], "", Duration::from_secs(60))
-        .await
-        .and_then(ApiResponse::ok)
-        .map_err(Failure::request("Error querying Consul agent"))?;
+    check_agent(client).await?;
     let kv = Kv::create(client, &options.name, options.limit > 1)
         .await
         .map_err(|e| Failure::new(format!("Lock setup failed: failed to create session: {e}")))?;
@@ -161,7 +152,7 @@ async fn serve(session: &mut Context<'_, '_>, client: &Client, options: &Options
         claim.abandon(&kv).await;
         kv.destroy().await;
         return Err(Failure::new(match e {
-            LockError::Stopped => "Shutdown triggered or timeout during lock acquisition".to_owned(),
+            LockError::Stopped => e.to_string(),
             other => format!("Lock acquisition failed: {other}"),
         }));
     }
