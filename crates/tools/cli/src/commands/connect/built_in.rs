@@ -1,6 +1,9 @@
 //! Starts the built-in proxy: for `connect proxy`, for `connect envoy`, and from Envoy's own command line.
 
-use super::envoy::{self, Registered, Xds};
+use super::{
+    envoy::{self, Registered, Xds},
+    flag_or_env,
+};
 use crate::{
     Env,
     commands::{Context, Failure, Outcome},
@@ -93,10 +96,9 @@ pub(super) fn configure(
 /// Returns the xDS server address. Unlike for Envoy, it does not default to `localhost`, because the HTTP address may point to a different
 /// agent.
 fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xds, Failure> {
-    let given =
-        |flag, variable| session.flags.given(flag).or_else(|| session.env.get(variable)).unwrap_or_default();
-    if given("grpc-addr", "CONSUL_GRPC_ADDR").is_empty()
-        && let Some(why) = discovery_problem(given("http-addr", "CONSUL_HTTP_ADDR"), agent_info)
+    if flag_or_env(session, "grpc-addr", "CONSUL_GRPC_ADDR").is_empty()
+        && let Some(why) =
+            discovery_problem(flag_or_env(session, "http-addr", "CONSUL_HTTP_ADDR"), agent_info)
     {
         return Err(Failure::new(format!("-grpc-addr is not set, and {why}")));
     }

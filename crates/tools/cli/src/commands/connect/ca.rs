@@ -55,9 +55,7 @@ struct Shown {
 
 fn get(session: &mut Context<'_, '_>) -> Outcome {
     let what = "Error querying CA configuration";
-    let client = session.client()?;
-    let answer = client.get(PATH, client.scoped(Params::new())).map_err(Failure::request(what))?;
-    let config: Shown = answer.json().map_err(Failure::request(what))?;
+    let config: Shown = super::fetch(&session.client()?, PATH, what)?;
     let text = json_with_tabs(&config).map_err(|e| Failure::new(format!("{what}: {e}")))?;
     session.io.say(text);
     Ok(())

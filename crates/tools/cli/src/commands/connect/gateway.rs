@@ -3,7 +3,7 @@
 use super::{built_in, envoy};
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
-    flags::{Flag, Kind},
+    flags::{Flag, Kind, Parsed},
     io::Io,
 };
 use gateway_process::{Console, Options, Plan, Registration, bindable};
@@ -149,22 +149,25 @@ fn options(session: &Context<'_, '_>, mesh: bool) -> Result<Options, String> {
                 .to_owned(),
         );
     }
-    let interfaces = config::load::interfaces();
-    let text = |name: &str| flags.text(name).to_owned();
-    let registration = Registration {
-        service: text("service"),
-        address: text("address"),
-        wan_address: text("wan-address"),
-        bind_addresses: flags.list("bind-address").to_vec(),
-        expose_servers: expose,
-        deregister_after: text("deregister-after-critical"),
-    };
-    let plan = register.then(|| Plan::new(&registration, &interfaces)).transpose()?;
+    let plan = register.then(|| Plan::new(&registration(flags), &config::load::interfaces())).transpose()?;
     Ok(Options {
         plan,
         service: flags.given("service").filter(|s| !s.is_empty()).map(str::to_owned),
         connect_timeout: timeout(session, "connect-timeout")?,
     })
+}
+
+/// The gateway registration that the flags of `connect gateway` or `connect envoy` describe.
+pub(super) fn registration(flags: &Parsed) -> Registration {
+    let text = |name: &str| flags.text(name).to_owned();
+    Registration {
+        service: text("service"),
+        address: text("address"),
+        wan_address: text("wan-address"),
+        bind_addresses: flags.list("bind-address").to_vec(),
+        expose_servers: flags.bool("expose-servers"),
+        deregister_after: text("deregister-after-critical"),
+    }
 }
 
 fn proxy_options(session: &Context<'_, '_>) -> Result<proxy_process::Options, String> {

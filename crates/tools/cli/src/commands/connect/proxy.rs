@@ -1,6 +1,6 @@
 //! `connect proxy`: the built-in proxy of the mesh.
 
-use super::{built_in, envoy};
+use super::{built_in, envoy, flag_or_env};
 use crate::{
     commands::{Command, Common, Context, Failure, NAMESPACE, Outcome},
     flags::{Flag, Kind},
@@ -74,11 +74,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let mut options = options(session)?;
     let flags = &session.flags;
     let text = |name: &str| flags.text(name);
-    let either = |flag: &str, var: &str| {
-        flags.given(flag).or_else(|| session.env.get(var)).unwrap_or_default().to_owned()
-    };
-    let (id, sidecar_for) =
-        (either("proxy-id", "CONNECT_PROXY_ID"), either("sidecar-for", "CONNECT_SIDECAR_FOR"));
+    let id = flag_or_env(session, "proxy-id", "CONNECT_PROXY_ID").to_owned();
+    let sidecar_for = flag_or_env(session, "sidecar-for", "CONNECT_SIDECAR_FOR");
     let node = text("node-name").to_owned();
     if !node.is_empty() && (id.is_empty() || !text("service").is_empty()) {
         return Err(Failure::new("-node-name requires -proxy-id, and cannot be combined with -service"));

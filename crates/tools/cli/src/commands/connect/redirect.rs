@@ -4,7 +4,7 @@ use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
 };
-use api_client::{Path, blocking::Params};
+use api_client::Path;
 use mesh::redirect::{CHAINS, DEFAULT_OUTBOUND_PORT, Family, Network, Plan};
 use serde_json::Value as Json;
 use std::{
@@ -108,11 +108,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new(format!("-exclude-outbound-cidr {network} needs -ipv6")));
     }
     if !id.is_empty() {
-        let client = session.client()?;
-        let proxy: Json = client
-            .get(Path::of("/v1/agent/service/", &id), client.scoped(Params::new()))
-            .and_then(|answer| answer.json())
-            .map_err(Failure::request("failed to fetch proxy service from Consul Agent"))?;
+        let action = "failed to fetch proxy service from Consul Agent";
+        let proxy: Json = super::fetch(&session.client()?, Path::of("/v1/agent/service/", &id), action)?;
         plan.read_registration(&proxy).map_err(|e| Failure::new(e.to_string()))?;
     }
     install(&plan, families, session.flags.text("netns"))

@@ -2,10 +2,10 @@
 
 mod pipe;
 
-use super::built_in;
+use super::{built_in, fetch, flag_or_env, gateway};
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
-    flags::{Flag, Kind},
+    flags::{Flag, Kind, Parsed},
 };
 use api_client::Path;
 use api_client::blocking::{Client, Params};
@@ -203,7 +203,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if is_built_in && !is_forced {
         session.io.warn("There is no envoy on the PATH: running the built-in proxy.");
         if kind == Some("mesh-gateway") && flags.text("proxy-id").is_empty() {
-            return super::gateway::replace_envoy(session);
+            return gateway::replace_envoy(session);
         }
     }
     let client = session.client()?;
@@ -273,16 +273,8 @@ fn gateway_kind(session: &Context<'_, '_>) -> Result<Option<&'static str>, Failu
 fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'static str>) -> Outcome {
     let kind = kind.unwrap_or_default();
     let flags = &session.flags;
-    let text = |name: &str| flags.text(name).to_owned();
-    let service = if flags.text("service").is_empty() { kind.to_owned() } else { text("service") };
-    let requested = Registration {
-        service: service.clone(),
-        address: text("address"),
-        wan_address: text("wan-address"),
-        bind_addresses: flags.list("bind-address").to_vec(),
-        expose_servers: flags.bool("expose-servers"),
-        deregister_after: text("deregister-after-critical"),
-    };
+    let service = gateway_service(flags, kind).to_owned();
+    let requested = Registration { service: service.clone(), ..gateway::registration(flags) };
     let plan = Plan::new(&requested, &config::load::interfaces()).map_err(Failure::new)?;
     let mut body = plan.registration().cloned().unwrap_or_default();
     body["Kind"] = kind.into();
@@ -297,7 +289,7 @@ fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'stati
         }
     }
     if !flags.text("proxy-id").is_empty() {
-        body["ID"] = text("proxy-id").into();
+        body["ID"] = flags.text("proxy-id").into();
     }
     client
         .put("/v1/agent/service/register", client.scoped(Params::new()), body.to_string().into_bytes())
@@ -308,6 +300,11 @@ fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'stati
     Ok(())
 }
 
+/// The service name and ID under which `-register` registers a gateway.
+fn gateway_service<'a>(flags: &'a Parsed, kind: &'a str) -> &'a str {
+    flags.given("service").filter(|name| !name.is_empty()).unwrap_or(kind)
+}
+
 /// Looks up the proxy registration that the flags and environment select.
 pub(super) fn find(
     session: &Context<'_, '_>,
@@ -315,11 +312,15 @@ pub(super) fn find(
     kind: Option<&'static str>,
 ) -> Result<Registered, Failure> {
     let flags = &session.flags;
-    let flag_or_env = |flag: &str, var: &str| {
-        let given = flags.text(flag);
-        if given.is_empty() { session.env.get(var).unwrap_or_default() } else { given }.to_owned()
+    // An empty flag counts as unset here.
+    let selected = |flag: &str, variable: &str| {
+        flags
+            .given(flag)
+            .filter(|id| !id.is_empty())
+            .or_else(|| session.env.get(variable))
+            .unwrap_or_default()
     };
-    let id = flag_or_env("proxy-id", "CONNECT_PROXY_ID");
+    let id = selected("proxy-id", "CONNECT_PROXY_ID");
     let node = flags.text("node-name");
     if !node.is_empty() {
         #[derive(Deserialize)]
@@ -328,48 +329,28 @@ pub(super) fn find(
             services: Option<Vec<Registered>>,
         }
         let path = Path::of("/v1/catalog/node-services/", node);
-        let what = "failed fetch proxy config from catalog";
-        let listed: Listed = client
-            .get(path, client.scoped(Params::new()))
-            .and_then(|answer| answer.json())
-            .map_err(Failure::request(what))?;
+        let listed: Listed = fetch(client, path, "failed fetch proxy config from catalog")?;
         let found = listed.services.into_iter().flatten().find(|s| s.id == id);
         return found.ok_or_else(|| Failure::new(format!("Proxy service with ID {id:?} not found")));
     }
-    let gateway_id = match kind {
-        Some(kind) if flags.bool("register") => {
-            if flags.text("service").is_empty() {
-                kind.to_owned()
-            } else {
-                flags.text("service").to_owned()
-            }
-        }
-        _ => String::new(),
+    let id = match kind {
+        Some(kind) if id.is_empty() && flags.bool("register") => gateway_service(flags, kind),
+        _ => id,
     };
-    let id = if id.is_empty() { gateway_id } else { id };
     let what = "failed fetch proxy config from local agent";
     if !id.is_empty() {
-        let path = Path::of("/v1/agent/service/", &id);
-        return client
-            .get(path, client.scoped(Params::new()))
-            .and_then(|answer| answer.json())
-            .map_err(Failure::request(what));
+        return fetch(client, Path::of("/v1/agent/service/", id), what);
     }
-    let sidecar_for = flag_or_env("sidecar-for", "CONNECT_SIDECAR_FOR");
+    let sidecar_for = selected("sidecar-for", "CONNECT_SIDECAR_FOR");
     if sidecar_for.is_empty() && kind.is_none() {
         return Err(Failure::new(
             "No proxy ID specified. One of -proxy-id, -sidecar-for, or -gateway is required",
         ));
     }
-    let all: std::collections::BTreeMap<String, Registered> = client
-        .get("/v1/agent/services", client.scoped(Params::new()))
-        .and_then(|answer| answer.json())
-        .map_err(Failure::request(what))?;
+    let all: std::collections::BTreeMap<String, Registered> = fetch(client, "/v1/agent/services", what)?;
     let is_match = |s: &Registered| match kind {
         Some(kind) => s.kind == kind,
-        None => {
-            s.kind == "connect-proxy" && s.proxy.destination_service_id.eq_ignore_ascii_case(&sidecar_for)
-        }
+        None => s.kind == "connect-proxy" && s.proxy.destination_service_id.eq_ignore_ascii_case(sidecar_for),
     };
     let mut found: Vec<Registered> = all.into_values().filter(is_match).collect();
     match (found.len(), kind) {
@@ -416,11 +397,8 @@ pub(super) fn document(
     let (mut config, mut logs) = (Map::new(), proxy.proxy.access_logs.clone());
     if !session.flags.bool("no-central-config") {
         let found = client.find("/v1/config/proxy-defaults/global", client.scoped(Params::new()));
-        let defaults: Option<Json> = match found {
-            Ok(answer) => answer.and_then(|a| a.json().ok()),
-            Err(error) => return Err(Failure::request("failed to read proxy-defaults")(error)),
-        };
-        if let Some(defaults) = defaults {
+        let found = found.map_err(Failure::request("failed to read proxy-defaults"))?;
+        if let Some(defaults) = found.and_then(|answer| answer.json::<Json>().ok()) {
             config = defaults["Config"].as_object().cloned().unwrap_or_default();
             if !logs.enabled {
                 logs = serde_json::from_value(defaults["AccessLogs"].clone()).unwrap_or_default();
@@ -471,10 +449,8 @@ pub(super) fn document(
 
 /// Returns the xDS server from the flags, the environment or the agent's configuration.
 pub(super) fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xds, Failure> {
-    let given = session.flags.given("grpc-addr").or_else(|| session.env.get("CONSUL_GRPC_ADDR"));
-    let text = match given.filter(|text| !text.is_empty()) {
-        Some(text) => text.to_owned(),
-        None => {
+    let text = match flag_or_env(session, "grpc-addr", "CONSUL_GRPC_ADDR") {
+        "" => {
             let ports = &agent_info["xDS"]["Ports"];
             let port = |name: &str| ports[name].as_i64().filter(|port| *port > 0);
             // A gRPC CA flag implies TLS, so ignore the plaintext port.
@@ -494,6 +470,7 @@ pub(super) fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xd
                 }
             }
         }
+        given => given.to_owned(),
     };
     if let Some(path) = text.strip_prefix("unix://") {
         return Ok((XdsAddress::Socket(path.to_owned()), None));
@@ -530,21 +507,20 @@ fn certificates(file: &str, directory: &str) -> Result<String, String> {
 }
 
 fn grpc_ca_pem(session: &Context<'_, '_>) -> Result<String, Failure> {
-    let (flags, env) = (&session.flags, session.env);
-    let named =
-        |flag: &str, var: &str| flags.given(flag).or_else(|| env.get(var)).unwrap_or_default().to_owned();
+    let named = |flag, variable| flag_or_env(session, flag, variable);
     let own = (named("grpc-ca-file", "CONSUL_GRPC_CACERT"), named("grpc-ca-path", "CONSUL_GRPC_CAPATH"));
-    let (file, directory) = match (own.0.is_empty(), own.1.is_empty()) {
-        (true, true) => (named("ca-file", "CONSUL_CACERT"), named("ca-path", "CONSUL_CAPATH")),
-        _ => own,
+    let (file, directory) = match own {
+        ("", "") => (named("ca-file", "CONSUL_CACERT"), named("ca-path", "CONSUL_CAPATH")),
+        own => own,
     };
     if file.is_empty() && directory.is_empty() {
         // Envoy has no trust store of its own, and verifies nothing without a bundle.
-        let pem = tls::HostAuthorities::at(env.get("SSL_CERT_FILE"), env.get("SSL_CERT_DIR")).pem();
+        let pem =
+            tls::HostAuthorities::at(session.env.get("SSL_CERT_FILE"), session.env.get("SSL_CERT_DIR")).pem();
         let none = || Failure::new("Error loading CA: the system trust store is empty; set -grpc-ca-file");
         return Some(pem).filter(|pem| !pem.is_empty()).ok_or_else(none);
     }
-    certificates(&file, &directory).map_err(|e| Failure::new(format!("Error loading CA: {e}")))
+    certificates(file, directory).map_err(|e| Failure::new(format!("Error loading CA: {e}")))
 }
 
 const GATEWAY_PORT: u16 = 8443;

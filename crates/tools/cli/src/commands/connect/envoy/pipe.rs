@@ -23,14 +23,14 @@ pub(super) fn offer(document: &str) -> io::Result<PathBuf> {
     let name = format!("envoy-{:016x}-bootstrap.json", rand::random::<u64>());
     let path = std::env::temp_dir().join(name);
     platform::fs::create_fifo(&path)?;
-    let started = start(&path, "begin", document.as_bytes()).and_then(|mut child| child.wait());
-    match started {
-        Ok(status) if status.success() => Ok(path),
-        Ok(status) => {
-            Err(io::Error::other(format!("the process that fills {} ended with {status}", path.display())))
-        }
-        Err(e) => Err(e),
+    let status = start(&path, "begin", document.as_bytes())?.wait()?;
+    if !status.success() {
+        return Err(io::Error::other(format!(
+            "the process that fills {} ended with {status}",
+            path.display()
+        )));
     }
+    Ok(path)
 }
 
 fn start(path: &Path, step: &str, document: &[u8]) -> io::Result<std::process::Child> {

@@ -33,6 +33,11 @@ impl Step {
     pub(crate) fn bad(about: &'static str, text: impl Into<String>) -> Self {
         Self { about, severity: Severity::Blocked, text: text.into() }
     }
+    /// A step that blocks the request unless it `passes`.
+    pub(crate) fn verdict(passes: bool, about: &'static str, text: String) -> Self {
+        if passes { Self::good(about, text) } else { Self::bad(about, text) }
+    }
+
     pub(crate) fn stops(&self) -> bool {
         self.severity == Severity::Blocked
     }

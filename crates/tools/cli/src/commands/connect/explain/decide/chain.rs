@@ -55,8 +55,7 @@ fn response(number: usize, destination: &Json) -> Option<Step> {
         return Some(Step::good("route", format!("route {number} redirects it")));
     }
     let status = destination["DirectResponse"]["Status"].as_u64()?;
-    let text = format!("route {number} responds with status {status}");
-    Some(if status < 400 { Step::good("route", text) } else { Step::bad("route", text) })
+    Some(Step::verdict(status < 400, "route", format!("route {number} responds with status {status}")))
 }
 
 /// Walks the chain from `node`, and returns the targets that the request can reach.
@@ -70,27 +69,21 @@ pub(crate) fn walk_chain(
     let found = &chain["Nodes"][node];
     match text(found, "Type") {
         "router" => {
-            let http = |route: &Json| route["Definition"]["Match"]["HTTP"].clone();
             for (i, route) in list(&found["Routes"]).iter().enumerate() {
-                let matches = http(route);
+                let matches = &route["Definition"]["Match"]["HTTP"];
                 let applies = applies_to_source(list(&route["Definition"]["Match"]["Callers"]), call);
-                if !matches_http(&matches, call) || applies == Some(false) {
+                if !matches_http(matches, call) || applies == Some(false) {
                     continue;
                 }
                 let number = i + 1;
-                if applies.is_none() {
-                    steps.push(Step::good(
-                        "route",
-                        format!("route {number} matches for some of the caller's instances"),
-                    ));
-                    continue;
-                }
-                let conditions = ["Header", "QueryParam"].iter().any(|key| !list(&matches[*key]).is_empty());
-                if conditions {
-                    steps.push(Step::good(
-                        "route",
-                        format!("route {number} matches depending on headers and query parameters"),
-                    ));
+                let has_conditions =
+                    ["Header", "QueryParam"].iter().any(|key| !list(&matches[*key]).is_empty());
+                if applies.is_none() || has_conditions {
+                    let when = match applies {
+                        None => "for some of the caller's instances",
+                        Some(_) => "depending on headers and query parameters",
+                    };
+                    steps.push(Step::good("route", format!("route {number} matches {when}")));
                     continue;
                 }
                 if let Some(step) = response(number, &route["Definition"]["Destination"]) {
@@ -98,14 +91,9 @@ pub(crate) fn walk_chain(
                     break;
                 }
                 steps.push(Step::good("route", format!("route {number} matches")));
-                let path = rewritten(call.path, &matches, &route["Definition"]["Destination"]);
-                return walk_chain(
-                    chain,
-                    text(route, "NextNode"),
-                    &Call { path: &path, ..*call },
-                    share,
-                    steps,
-                );
+                let path = rewritten(call.path, matches, &route["Definition"]["Destination"]);
+                let call = Call { path: &path, ..*call };
+                return walk_chain(chain, text(route, "NextNode"), &call, share, steps);
             }
             Vec::new()
         }

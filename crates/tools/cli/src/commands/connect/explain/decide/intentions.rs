@@ -46,16 +46,9 @@ pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, 
             call.source.display_name(local_partition),
             call.destination.display_name(local_partition)
         );
-        return match default_allow {
-            true => Step::good(
-                about,
-                format!("no intention matches {both}, and the default policy allows the call"),
-            ),
-            false => Step::bad(
-                about,
-                format!("no intention matches {both}, and the default policy denies the call"),
-            ),
-        };
+        let action = if default_allow { "allows" } else { "denies" };
+        let text = format!("no intention matches {both}, and the default policy {action} the call");
+        return Step::verdict(default_allow, about, text);
     };
     let side = |side: &str| {
         let own = Some(text(first, &format!("{side}Partition"))).filter(|p| !p.is_empty());
@@ -81,8 +74,7 @@ pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, 
     }
     let request = if http { format!("{} {}", call.method, call.path) } else { "the connection".to_owned() };
     let (allowed, reason) = per_request(first, default_allow, &request, call);
-    let text = format!("{name}{reason}");
-    if allowed { Step::good(about, text) } else { Step::bad(about, text) }
+    Step::verdict(allowed, about, format!("{name}{reason}"))
 }
 
 /// Returns an L7 intention's decision and the reason. Assumes a request with no headers and with any required JWT, and lists the
