@@ -235,13 +235,11 @@ fn fetch(session: &mut Context<'_, '_>) -> Result<(Answer, bool), Failure> {
     let answer = client
         .find(Path::of("/v1/peering/", &name), client.scoped(Params::new()))
         .map_err(Failure::request("Error reading peering"))?;
-    Ok((
-        answer.ok_or_else(|| {
-            Failure::new(format!("No peering with name {name} found."))
-                .advise("`peering list` shows those that exist.")
-        })?,
-        as_json,
-    ))
+    let missing = || {
+        Failure::new(format!("No peering with name {name} found."))
+            .advise("`peering list` shows those that exist.")
+    };
+    Ok((answer.ok_or_else(missing)?, as_json))
 }
 
 fn describe(p: &Peering) -> String {
@@ -320,14 +318,7 @@ fn decode<T: DeserializeOwned>(answer: &Answer) -> Result<T, Failure> {
 
 /// Compacts the JSON response to one line, because a dev-mode agent indents it.
 fn compact(answer: &Answer) -> String {
-    let (mut quoted, mut escaped) = (false, false);
-    let mut text = answer.text();
-    text.retain(|c| {
-        quoted ^= c == '"' && !escaped;
-        escaped = c == '\\' && !escaped;
-        quoted || !c.is_ascii_whitespace()
-    });
-    text
+    ::watch::compact(&answer.text())
 }
 
 #[cfg(test)]

@@ -185,12 +185,16 @@ pub(super) fn key() -> Result<KeyPair, Failure> {
     KeyPair::generate().map_err(|e| Failure::new(format!("error generating the private key: {e}")))
 }
 
-pub(super) fn serial() -> Result<u128, Failure> {
-    let mut bytes = [0; 16];
+pub(super) fn random<const N: usize>() -> Result<[u8; N], Failure> {
+    let mut bytes = [0; N];
     rand::rngs::OsRng
         .try_fill_bytes(&mut bytes)
         .map_err(|e| Failure::new(format!("Error reading random data: {e}")))?;
-    Ok(u128::from_be_bytes(bytes))
+    Ok(bytes)
+}
+
+pub(super) fn serial() -> Result<u128, Failure> {
+    random().map(u128::from_be_bytes)
 }
 
 /// The current Unix time in seconds.

@@ -7,7 +7,7 @@ use crate::{
     text::choices,
 };
 use ::watch::{Progress, Step};
-use api_client::{ApiResponse, Client, ClientError, parse_bool};
+use api_client::{Client, parse_bool};
 use http::Method;
 use serde_json::{Map, Value};
 use std::time::Duration;
@@ -85,20 +85,12 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let plan = config::watch::plan(params).map_err(|e| Failure::with_help(e.to_string()))?;
     session.with_link(async |session, client| {
         // Fail if the agent is unreachable at startup. Later failures are retried.
-        send_request(client, Method::GET, "/v1/status/leader", &[])
+        client
+            .call(Method::GET, "/v1/status/leader", &[], "", REQUEST_TIMEOUT)
             .await
             .map_err(Failure::request("Error querying Consul agent"))?;
         run_watch(session, client, Progress::new(plan)).await
     })
-}
-
-async fn send_request(
-    client: &Client,
-    method: Method,
-    path: &str,
-    query: &[(&'static str, String)],
-) -> Result<ApiResponse, ClientError> {
-    client.call(method, path, query, "", REQUEST_TIMEOUT).await
 }
 
 async fn run_watch(session: &mut Context<'_, '_>, client: &Client, mut watch: Progress) -> Outcome {
@@ -134,8 +126,8 @@ async fn run_watch(session: &mut Context<'_, '_>, client: &Client, mut watch: Pr
 
 async fn step(client: &Client, watch: &mut Progress) -> Result<Step, String> {
     let request = watch.request();
-    let answer =
-        send_request(client, Method::GET, &request.path, &request.query).await.map_err(|e| e.to_string())?;
+    let answer = client.call(Method::GET, &request.path, &request.query, "", REQUEST_TIMEOUT).await;
+    let answer = answer.map_err(|e| e.to_string())?;
     let (index, hash) = (answer.index, answer.hash.clone());
     let missing = request.absent.contains(&answer.status);
     let body = if missing { None } else { Some(answer.ok().map_err(|e| e.to_string())?) };

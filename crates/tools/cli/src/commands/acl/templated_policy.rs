@@ -3,7 +3,7 @@
 use super::{
     Command, Common, Context, Failure, Outcome,
     format::{FORMAT, Format, Lines, capitalize},
-    object::Object as _,
+    object::{Object as _, required},
     policy::Policy,
     templates,
 };
@@ -124,10 +124,7 @@ fn list(session: &mut Context<'_, '_>) -> Outcome {
 fn read(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
     let format = Format::of(session)?;
-    let name = session.flags.text("name").to_owned();
-    if name.is_empty() {
-        return Err(Failure::new("Must specify the -name parameter"));
-    }
+    let name = required(&session.flags, "name", "Must specify the -name parameter")?;
     let client = session.client()?;
     let answer = client
         .get(&format!("/v1/acl/templated-policy/name/{name}"), client.scoped(Params::new()))

@@ -14,7 +14,7 @@ use api::entry::older_clients::{self, FIELDS_KEY};
 use api_client::{ClientError, blocking::Params};
 use entries::document::kind_hint;
 use serde_json::Value;
-use types::{Str, entry::EntryKind};
+use types::entry::EntryKind;
 
 const NAME: Flag = Flag::new("name", Kind::Text, "Name of the entry.");
 const KIND: Flag = Flag::new("kind", Kind::Text, "Kind of the entry, such as service-defaults.");
@@ -142,11 +142,7 @@ fn list(session: &mut Context<'_, '_>) -> Outcome {
         .map_err(failed(&kind, what.clone()))?;
     let entries: Vec<Value> = answer.json().map_err(Failure::request(&what))?;
     for entry in entries {
-        let name = entry
-            .get("Name")
-            .and_then(Value::as_str)
-            .map_or_else(|| Str::new_static(types::entry::MESH_NAME), Str::new);
-        session.io.say(name);
+        session.io.say(entry["Name"].as_str().unwrap_or(types::entry::MESH_NAME));
     }
     Ok(())
 }

@@ -106,10 +106,7 @@ fn write(session: &mut Context<'_, '_>, client: &Client, file: &File) -> Outcome
     })?;
     if answer.text() != "true" {
         let hint = "Its ModifyIndex is not the expected one. `praetor config read` shows the current entry.";
-        return Err(Failure {
-            hint: Some(hint.to_owned()),
-            ..Failure::new(format!("Config entry not updated: {label}"))
-        });
+        return Err(Failure::new(format!("Config entry not updated: {label}")).advise(hint));
     }
     session.io.say(format!("Config entry written: {label}"));
     if entry.meta.contains_key(FIELDS_KEY) {

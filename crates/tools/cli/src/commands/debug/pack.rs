@@ -40,7 +40,7 @@ impl Directory {
         Ok(Self { root: root.to_owned() })
     }
 
-    fn open(&self, name: &str, existing: Existing) -> Result<File, String> {
+    fn store(&self, name: &str, existing: Existing, bytes: &[u8]) -> Result<(), String> {
         let path = self.root.join(name);
         let open = || {
             if let Some(parent) = path.parent() {
@@ -48,17 +48,16 @@ impl Directory {
             }
             create(&path, existing, 0o600)
         };
-        open().map_err(|e| os_error(&format!("open {}", path.display()), &e))
+        let mut file = open().map_err(|e| os_error(&format!("open {}", path.display()), &e))?;
+        file.write_all(bytes).map_err(|e| os_error(&format!("write {name}"), &e))
     }
 
     pub(super) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), String> {
-        let mut file = self.open(name, Existing::Truncate)?;
-        file.write_all(bytes).map_err(|e| os_error(&format!("write {name}"), &e))
+        self.store(name, Existing::Truncate, bytes)
     }
 
     pub(super) fn append(&self, name: &str, bytes: &[u8]) -> Result<(), String> {
-        let mut file = self.open(name, Existing::Append)?;
-        file.write_all(bytes).map_err(|e| os_error(&format!("write {name}"), &e))
+        self.store(name, Existing::Append, bytes)
     }
 
     /// Writes a value as tab-indented JSON.

@@ -48,15 +48,11 @@ fn write(client: &Client, entry: &ConfigEntry) -> Outcome {
     api::entry::encode(&mut body, entry);
     let query =
         Params::new().with("cas", entry.index.modify.to_string()).with("ns", entry.tenancy.namespace());
-    match client
-        .put("/v1/config", client.scoped(query), body)
-        .map_err(Failure::request(&what))?
-        .text()
-        .as_str()
-    {
-        "true" => Ok(()),
-        _ => {
-            Err(Failure::new(format!("{what}: it changed meanwhile, or exists and the token cannot read it")))
-        }
+    let answer = client.put("/v1/config", client.scoped(query), body).map_err(Failure::request(&what))?;
+    if answer.text() != "true" {
+        return Err(Failure::new(format!(
+            "{what}: it changed meanwhile, or exists and the token cannot read it"
+        )));
     }
+    Ok(())
 }

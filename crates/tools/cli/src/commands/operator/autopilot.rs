@@ -178,9 +178,8 @@ struct Zone {
     failure_tolerance: i64,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-#[derive(Default)]
 struct Server {
     name: String,
     address: String,

@@ -11,7 +11,6 @@ use api_client::{Settings, blocking};
 use base64::Engine as _;
 use connect_ca::{AgentCa, AgentCert, Role, agent_ca, agent_cert};
 use plan::{Agent, Plan};
-use rand::TryRngCore as _;
 use serde_json::json;
 use std::{
     collections::BTreeSet,
@@ -194,7 +193,7 @@ fn new_plan(session: &Context<'_, '_>) -> Result<Plan, Failure> {
     Ok(Plan {
         datacenter: name("dc", "dc1")?,
         domain: name("domain", "consul")?.trim_matches('.').to_owned(),
-        gossip_key: SecretToken::new(base64::engine::general_purpose::STANDARD.encode(random::<32>()?)),
+        gossip_key: SecretToken::new(base64::engine::general_purpose::STANDARD.encode(tls::random::<32>()?)),
         management: new_secret()?,
         agents,
         grpc: flags.bool("grpc"),
@@ -230,16 +229,8 @@ fn new_agent(text: &str, server: bool, number: usize) -> Result<Agent, Failure> 
     Ok(Agent { name, address, server, added: false, token: new_secret()? })
 }
 
-fn random<const N: usize>() -> Result<[u8; N], Failure> {
-    let mut bytes = [0; N];
-    rand::rngs::OsRng
-        .try_fill_bytes(&mut bytes)
-        .map_err(|e| Failure::new(format!("Error reading random data: {e}")))?;
-    Ok(bytes)
-}
-
 fn new_secret() -> Result<SecretToken, Failure> {
-    Ok(SecretToken::new(uuid::Builder::from_random_bytes(random()?).into_uuid().to_string()))
+    Ok(SecretToken::new(uuid::Builder::from_random_bytes(tls::random()?).into_uuid().to_string()))
 }
 
 fn make_dir(dir: &Path) -> Outcome {

@@ -1,12 +1,12 @@
 //! `snapshot inspect` and `snapshot decode`, which read an archive without an agent.
 
-use super::transfer::{file_argument, progress};
+use super::transfer::{file_argument, open_failed, progress};
 use crate::{
-    Loss, StateRecord,
+    Local, Loss, StateRecord,
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
     table::{columns, row},
-    text::{os_error, os_words, text_file},
+    text::{os_words, text_file},
 };
 use archive::{Limits, Meta};
 use platform::fs::Existing;
@@ -48,12 +48,7 @@ pub(crate) static DECODE: Command = Command {
 
 /// Verifies an archive and extracts its state to an unnamed temporary file.
 fn open(path: &Path) -> Result<(Meta, File), Failure> {
-    let file = File::open(path).map_err(|e| {
-        Failure::new(format!(
-            "Error opening snapshot file: {}",
-            os_error(&format!("open {}", path.display()), &e)
-        ))
-    })?;
+    let file = File::open(path).map_err(open_failed("opening", path))?;
     let bad = |e: String| {
         Failure::new(format!("Error reading snapshot: {e}"))
             .advise("Give a complete file that `snapshot save` wrote.")
@@ -90,9 +85,9 @@ fn scratch(beside: &Path) -> io::Result<File> {
     Err(last.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
 }
 
-fn walk(session: &Context<'_, '_>, state: impl Read, mut each: impl FnMut(&StateRecord<'_>)) -> Outcome {
+fn walk(local: &dyn Local, state: impl Read, mut each: impl FnMut(&StateRecord<'_>)) -> Outcome {
     let mut state = BufReader::with_capacity(1 << 20, state);
-    let walked = session.local.walk_state(&mut state, &mut each);
+    let walked = local.walk_state(&mut state, &mut each);
     walked.map_err(|e| Failure::new(format!("Error extracting snapshot data: {e}")))
 }
 
@@ -174,7 +169,7 @@ fn inspect(session: &mut Context<'_, '_>) -> Outcome {
         )));
     }
     let (mut kinds, mut keys) = (Counts::default(), Counts::default());
-    walk(session, progress("Reading", meta.size).wrap_read(&state), |record| {
+    walk(session.local, progress("Reading", meta.size).wrap_read(&state), |record| {
         kinds.add(record.kind, record.bytes);
         if let Some(key) = record.key.filter(|k| details && k.starts_with(&filter)) {
             let prefix: Vec<&str> = key.splitn(depth + 1, '/').take(depth.max(1)).collect();
@@ -246,19 +241,17 @@ fn decode(session: &mut Context<'_, '_>) -> Outcome {
     let (meta, state) = open(&path)?;
     let header = serde_json::to_string(&meta).map_err(|e| Failure::new(e.to_string()))?;
     let mut out = format!("{{\"Data\":{header},\"Type\":\"SnapshotHeader\"}}\n").into_bytes();
-    let local = session.local;
-    let io = &mut session.io;
-    let walked = local.walk_state(&mut BufReader::with_capacity(1 << 20, state), &mut |record| {
+    let walked = walk(session.local, state, |record| {
         out.extend_from_slice(
             format!("{{\"Data\":{},\"Type\":{:?}}}\n", (record.data)(), record.kind).as_bytes(),
         );
         if out.len() > 64 << 10 {
-            io.put(&out);
+            session.io.put(&out);
             out.clear();
         }
     });
     session.io.put(&out);
-    walked.map_err(|e| Failure::new(format!("Error extracting snapshot data: {e}")))
+    walked
 }
 
 #[cfg(test)]

@@ -55,6 +55,12 @@ pub(super) fn file_argument(session: &Context<'_, '_>) -> Result<PathBuf, Failur
     }
 }
 
+/// The failure of `opening` or `creating` the snapshot file at `path`.
+pub(super) fn open_failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
+    let action = format!("open {}", path.display());
+    move |e| Failure::new(format!("Error {verb} snapshot file: {}", os_error(&action, &e)))
+}
+
 /// Returns a progress bar for `length` bytes. It is shown until dropped, and only if standard error is a terminal.
 pub(super) fn progress(message: &'static str, length: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes}")
@@ -117,13 +123,8 @@ fn save(session: &mut Context<'_, '_>) -> Outcome {
         file = append_filename(&file, &attributes, &agent).map_err(Failure::new)?;
     }
     let unverified = PathBuf::from(format!("{}.unverified", file.display()));
-    let open = platform::fs::create(&unverified, Existing::Truncate, 0o600);
-    let mut out = open.map_err(|e| {
-        Failure::new(format!(
-            "Error creating snapshot file: {}",
-            os_error(&format!("open {}", unverified.display()), &e)
-        ))
-    })?;
+    let mut out = platform::fs::create(&unverified, Existing::Truncate, 0o600)
+        .map_err(open_failed("creating", &unverified))?;
     let saved = (|| {
         let mut failed = None;
         let stopped = client
@@ -164,12 +165,7 @@ fn verify(path: &Path) -> Result<Meta, String> {
 fn restore(session: &mut Context<'_, '_>) -> Outcome {
     let path = file_argument(session)?;
     let opened = File::open(&path).and_then(|f| f.metadata().map(|m| (f, m.len())));
-    let (file, length) = opened.map_err(|e| {
-        Failure::new(format!(
-            "Error opening snapshot file: {}",
-            os_error(&format!("open {}", path.display()), &e)
-        ))
-    })?;
+    let (file, length) = opened.map_err(open_failed("opening", &path))?;
     let client = session.client()?;
     let params = client.scoped(Params::new().flag("allow-loss", session.flags.bool("allow-loss")));
     let bar = progress("Sending", length);

@@ -12,6 +12,7 @@ use api_client::{
     blocking::{Client, Params},
 };
 use dump::{Dump, Upstream};
+use runtime::{SystemClock, WallClock as _};
 use serde_json::Value as Json;
 use std::{net::IpAddr, time::Duration};
 use tokio::{net::TcpStream, task::JoinSet, time::timeout};
@@ -142,18 +143,14 @@ fn proxy(session: &mut Context<'_, '_>) -> Outcome {
     let id = given(session, "upstream-envoy-id", "UPSTREAM_ENVOY_ID");
     let ip = given(session, "upstream-ip", "UPSTREAM_IP");
     if id.is_empty() && ip.is_empty() {
-        return Err(Failure {
-            hint: Some("\"troubleshoot upstreams\" lists both.".to_owned()),
-            ..Failure::new("-upstream-envoy-id OR -upstream-ip is required.")
-        });
+        return Err(Failure::new("-upstream-envoy-id OR -upstream-ip is required.")
+            .advise("\"troubleshoot upstreams\" lists both."));
     }
     let admin = Admin::new(session)?;
     let dump = admin.dump()?;
     let hosts = dump::hosts(&admin.get("/clusters", Params::new().with("format", "json"))?);
     let certificates = admin.get("/certs", Params::new())?;
-    let now = api::time::rfc3339(
-        i64::try_from(runtime::WallClock::unix_ms(&runtime::SystemClock)).unwrap_or(i64::MAX),
-    );
+    let now = api::time::rfc3339(i64::try_from(SystemClock.unix_ms()).unwrap_or(i64::MAX));
 
     session.io.say("==> Validation");
     let mut report = Report { io: session.io, passed: true };
