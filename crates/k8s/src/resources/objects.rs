@@ -28,9 +28,9 @@ pub(super) fn custom(context: &Context, kind: &Kind, namespace: &str) -> Api<Dyn
     api(context, &GroupVersionKind::gvk(GROUP, VERSION, kind.kind), kind.plural, namespace)
 }
 
-/// Returns the API for a core kind in a namespace, or in all namespaces for `""`.
-fn core(context: &Context, kind: &str, plural: &str, namespace: &str) -> Api<DynamicObject> {
-    api(context, &GroupVersionKind::gvk("", "v1", kind), plural, namespace)
+/// Awaits a Kubernetes request with a timeout. `about` is the context of either error.
+pub(super) async fn bounded<T>(request: impl Future<Output = kube::Result<T>>, about: String) -> Result<T> {
+    timeout(TIMEOUT, request).await.with_context(|| about.clone())?.context(about)
 }
 
 pub(super) async fn crd(context: &Context, kind: &Kind) -> Crd {
@@ -66,11 +66,8 @@ pub(super) async fn hold(context: &Context, resource: &Resource, held: bool) -> 
     let finalizers: Vec<_> = others.chain(held.then_some(FINALIZER)).collect();
     let patch = json!({ "metadata": { "resourceVersion": resource.version, "finalizers": finalizers } });
     let api = custom(context, resource.kind, &resource.namespace);
-    let about = || format!("updating the finalizers of {resource}");
-    let patched =
-        timeout(TIMEOUT, api.patch(&resource.name, &PatchParams::default(), &Patch::Merge(patch))).await;
-    patched.with_context(about)?.with_context(about)?;
-    Ok(())
+    let about = format!("updating the finalizers of {resource}");
+    bounded(api.patch(&resource.name, &PatchParams::default(), &Patch::Merge(patch)), about).await.map(drop)
 }
 
 /// Writes the `Synced` condition if it has changed.
@@ -87,10 +84,8 @@ pub(super) async fn report(context: &Context, resource: &Resource, outcome: &Out
 pub(super) async fn merge_status(context: &Context, resource: &Resource, status: Value) -> Result<()> {
     let patch = Patch::Merge(json!({ "metadata": { "uid": resource.uid }, "status": status }));
     let api = custom(context, resource.kind, &resource.namespace);
-    let about = || format!("updating the status of {resource}");
-    let patched = timeout(TIMEOUT, api.patch_status(&resource.name, &PatchParams::default(), &patch)).await;
-    patched.with_context(about)?.with_context(about)?;
-    Ok(())
+    let about = format!("updating the status of {resource}");
+    bounded(api.patch_status(&resource.name, &PatchParams::default(), &patch), about).await.map(drop)
 }
 
 /// Posts an event on the resource to report that a change made in Consul was reverted.
@@ -117,11 +112,7 @@ pub(super) async fn announce_repair(context: &Context, resource: &Resource) -> R
         "lastTimestamp": now,
         "count": 1,
     }))?;
-    let api = core(context, "Event", "events", &resource.namespace);
-    let about = || format!("posting an event for {resource}");
-    timeout(TIMEOUT, api.create(&PostParams::default(), &event))
-        .await
-        .with_context(about)?
-        .with_context(about)?;
-    Ok(())
+    let api = api(context, &GroupVersionKind::gvk("", "v1", "Event"), "events", &resource.namespace);
+    let about = format!("posting an event for {resource}");
+    bounded(api.create(&PostParams::default(), &event), about).await.map(drop)
 }

@@ -3,7 +3,7 @@
 use super::{CONCURRENCY, backoff, objects};
 use crate::{
     component::Context,
-    consul::{TIMEOUT, decode},
+    consul::decode,
     watch_cache::{Backoff, Cache, Config, Update},
 };
 use anyhow::{Context as _, Result};
@@ -73,9 +73,9 @@ async fn watch_kind(context: &Context, kind: &Kind, changed: &Notify) {
 }
 
 async fn sync_kind(context: &Context, release: &str, kind: &'static Kind) -> Result<()> {
-    let about = || format!("listing {}", kind.plural);
-    let listed = timeout(TIMEOUT, objects::custom(context, kind, "").list(&ListParams::default())).await;
-    let listed = listed.with_context(about)?.with_context(about)?;
+    let about = format!("listing {}", kind.plural);
+    let listed =
+        objects::bounded(objects::custom(context, kind, "").list(&ListParams::default()), about).await?;
     let mut resources: Vec<_> =
         listed.items.iter().map(|object| Resource::read(kind, &json!(object), &context.install)).collect();
     resources.sort_by(|a, b| (&a.name, &a.created, &a.uid).cmp(&(&b.name, &b.created, &b.uid)));

@@ -13,12 +13,10 @@ use k8s_core::setup::{
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use std::time::Duration;
-use types::names::DEFAULT;
+use types::{acl::ANONYMOUS, names::DEFAULT};
 
 /// How long to wait for the servers to start. Provisioning volumes and pulling images can be slow.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// The accessor ID of the anonymous token.
-const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
 
 struct Writer<'a> {
     cluster: &'a Cluster,

@@ -1,6 +1,9 @@
 //! One HTTP/2 connection to a server's gRPC port, shared by xDS and DNS and replaced when it fails.
 
-use super::{dial, pod::Pod};
+use super::{
+    dial,
+    pod::{Pod, spawn_until},
+};
 use anyhow::{Context as _, Result};
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::{body::Incoming, client::conn::http2, rt};
@@ -33,13 +36,7 @@ impl Executor {
 
 impl<F: Future + Send + 'static> rt::Executor<F> for Executor {
     fn execute(&self, task: F) {
-        let end = self.end.clone();
-        self.tasks.spawn("http2", async move {
-            tokio::select! {
-                _ = task => {}
-                () = end.wait() => {}
-            }
-        });
+        spawn_until(&self.tasks, self.end.clone(), "http2", task);
     }
 }
 

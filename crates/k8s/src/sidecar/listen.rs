@@ -1,6 +1,6 @@
 //! The accept loops of the sidecar's listeners.
 
-use super::pod::Pod;
+use super::pod::{Pod, spawn_until};
 use anyhow::{Context as _, Result};
 use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
@@ -59,13 +59,7 @@ pub(super) fn spawn_private(
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let (connection, shutdown) = (serve(stream), tasks.shutdown().clone());
-            tasks.spawn(name, async move {
-                tokio::select! {
-                    () = connection => {}
-                    () = shutdown.wait() => {}
-                }
-            });
+            spawn_until(&tasks, tasks.shutdown().clone(), name, serve(stream));
         }
     });
     Ok(())

@@ -2,9 +2,9 @@
 
 use super::{State, review};
 use anyhow::{Context as _, Result};
-use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http::{HeaderValue, Method, Request, StatusCode, header};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use http_endpoint::{Response, TEXT, response};
 use hyper::{
     body::{Body as _, Incoming},
     server::conn::http1,
@@ -13,7 +13,7 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use k8s_core::diagnosis::{audit::REFUSED_PATH, disks};
 use runtime::Tasks;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::{
     convert::Infallible,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -43,8 +43,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long connections are accepted after SIGTERM, while the pod is removed from its Service.
 const DRAIN: Duration = Duration::from_secs(2);
-
-type Reply = Response<Full<Bytes>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
@@ -153,20 +151,16 @@ impl Server {
         Ok(connection.await?)
     }
 
-    async fn route(&self, request: Request<Incoming>) -> Reply {
+    async fn route(&self, request: Request<Incoming>) -> Response {
         match (self.role, request.uri().path()) {
             (Role::Probes, "/healthz") => text(StatusCode::OK, "ok"),
             (Role::Probes, "/metrics") => {
                 let metrics = self.state.metrics.load().as_deref().cloned().unwrap_or_default();
-                reply(StatusCode::OK, PROMETHEUS_CONTENT_TYPE, metrics)
+                response(StatusCode::OK, PROMETHEUS_CONTENT_TYPE, metrics)
             }
             // This port is unauthenticated, so return only UIDs. The reasons are in the pods' events.
             (Role::Probes, REFUSED_PATH) => match self.state.refused.borrow().as_deref() {
-                Some(refused) => reply(
-                    StatusCode::OK,
-                    "application/json",
-                    json!(Vec::from_iter(refused.keys())).to_string(),
-                ),
+                Some(refused) => json_response(&json!(Vec::from_iter(refused.keys()))),
                 None => text(
                     StatusCode::SERVICE_UNAVAILABLE,
                     "not the leader, or the catalog has not been written yet",
@@ -174,7 +168,7 @@ impl Server {
             },
             (Role::Probes, disks::PATH) => match self.state.disks.problems(tokio::time::Instant::now()).await
             {
-                Some(problems) => reply(StatusCode::OK, "application/json", json!(problems).to_string()),
+                Some(problems) => json_response(&json!(problems)),
                 None => text(StatusCode::SERVICE_UNAVAILABLE, "cannot read the servers' state"),
             },
             (Role::Probes, "/readyz") => match self.state.missing() {
@@ -193,7 +187,7 @@ impl Server {
         }
     }
 
-    async fn mutate(&self, body: Incoming) -> Reply {
+    async fn mutate(&self, body: Incoming) -> Response {
         let too_large = || {
             text(StatusCode::PAYLOAD_TOO_LARGE, &format!("the body is larger than {BODY_BYTES_MAX} bytes"))
         };
@@ -206,7 +200,7 @@ impl Server {
             Err(error) => return text(StatusCode::BAD_REQUEST, &error.to_string()),
         };
         match review::answer(&self.state, &body).await {
-            Ok(review) => reply(StatusCode::OK, "application/json", review.to_string()),
+            Ok(review) => json_response(&review),
             Err(error) => text(StatusCode::BAD_REQUEST, &format!("{error:#}")),
         }
     }
@@ -217,13 +211,10 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-fn text(status: StatusCode, message: &str) -> Reply {
-    reply(status, "text/plain; charset=utf-8", format!("{message}\n"))
+fn text(status: StatusCode, message: &str) -> Response {
+    response(status, TEXT, format!("{message}\n"))
 }
 
-fn reply(status: StatusCode, content_type: &'static str, body: String) -> Reply {
-    let mut reply = Response::new(Full::from(body));
-    *reply.status_mut() = status;
-    reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-    reply
+fn json_response(body: &Value) -> Response {
+    response(StatusCode::OK, "application/json", body.to_string())
 }
