@@ -240,59 +240,42 @@ async fn read(cluster: &Cluster, namespace: &str, args: &Read) -> Result<()> {
 }
 
 fn section(summary: &Summary, name: &str) -> String {
-    let (header, rows): (&[&str], Vec<Vec<String>>) = match name {
-        "clusters" => (
-            &["NAME", "FQDN", "ENDPOINTS", "TYPE", "LAST UPDATED"],
-            (summary.clusters.iter())
-                .map(|c| {
-                    vec![
-                        c.name.clone(),
-                        c.fqdn.clone(),
-                        c.endpoints.join("\n"),
-                        c.kind.clone(),
-                        c.last_updated.clone(),
-                    ]
-                })
-                .collect(),
-        ),
-        "endpoints" => (
-            &["ADDRESS", "CLUSTER", "WEIGHT", "STATUS"],
-            (summary.endpoints.iter())
-                .map(|e| vec![e.address.clone(), e.cluster.clone(), e.weight.to_string(), e.status.clone()])
-                .collect(),
-        ),
-        "listeners" => (
-            &["NAME", "ADDRESS", "DIRECTION", "FILTER CHAINS"],
-            (summary.listeners.iter())
-                .map(|l| {
-                    let chains =
-                        l.filter_chains.iter().map(|c| format!("{}: {}", c.matches, c.filters.join(", ")));
-                    let lines: Vec<_> =
-                        chains.chain(l.rejected.iter().map(|why| format!("REJECTED: {why}"))).collect();
-                    vec![l.name.clone(), l.address.clone(), l.direction.clone(), lines.join("\n")]
-                })
-                .collect(),
-        ),
-        "routes" => (
-            &["NAME", "DOMAINS", "MATCH", "DESTINATION"],
-            (summary.routes.iter())
-                .map(|r| {
-                    vec![r.name.clone(), r.domains.join("\n"), r.matches.clone(), r.destinations.join("\n")]
-                })
-                .collect(),
-        ),
-        _ => (
-            &["NAME", "STATUS", "LAST UPDATED"],
-            summary
-                .secrets
-                .iter()
-                .map(|s| vec![s.name.clone(), s.status.to_owned(), s.last_updated.clone()])
-                .collect(),
-        ),
-    };
-    let count = rows.len();
-    let rows = if count == 0 { String::new() } else { table(header, rows) };
-    format!("==> {name} ({count})\n{rows}\n")
+    match name {
+        "clusters" => {
+            let header = ["NAME", "FQDN", "ENDPOINTS", "TYPE", "LAST UPDATED"];
+            titled(name, &header, &summary.clusters, |c| {
+                row([&c.name, &c.fqdn, &c.endpoints.join("\n"), &c.kind, &c.last_updated])
+            })
+        }
+        "endpoints" => titled(name, &["ADDRESS", "CLUSTER", "WEIGHT", "STATUS"], &summary.endpoints, |e| {
+            row([&e.address, &e.cluster, &e.weight.to_string(), &e.status])
+        }),
+        "listeners" => {
+            titled(name, &["NAME", "ADDRESS", "DIRECTION", "FILTER CHAINS"], &summary.listeners, |l| {
+                let chains =
+                    l.filter_chains.iter().map(|c| format!("{}: {}", c.matches, c.filters.join(", ")));
+                let lines: Vec<_> =
+                    chains.chain(l.rejected.iter().map(|why| format!("REJECTED: {why}"))).collect();
+                row([&l.name, &l.address, &l.direction, &lines.join("\n")])
+            })
+        }
+        "routes" => titled(name, &["NAME", "DOMAINS", "MATCH", "DESTINATION"], &summary.routes, |r| {
+            row([&r.name, &r.domains.join("\n"), &r.matches, &r.destinations.join("\n")])
+        }),
+        _ => titled(name, &["NAME", "STATUS", "LAST UPDATED"], &summary.secrets, |s| {
+            row([&s.name, s.status, &s.last_updated])
+        }),
+    }
+}
+
+/// The title with the number of items, and their table unless there are none.
+fn titled<T>(title: &str, header: &[&str], items: &[T], to_row: impl Fn(&T) -> Vec<String>) -> String {
+    let rows = if items.is_empty() { String::new() } else { table(header, items.iter().map(to_row)) };
+    format!("==> {title} ({})\n{rows}\n", items.len())
+}
+
+fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
+    cells.map(str::to_owned).into()
 }
 
 #[cfg(test)]
