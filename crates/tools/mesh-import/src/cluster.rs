@@ -73,6 +73,51 @@ pub(crate) fn matches(selector: &Labels<'_>, labels: &Labels<'_>) -> bool {
     selector.iter().all(|(key, value)| labels.get(key) == Some(value))
 }
 
+/// A Kubernetes label selector.
+pub(crate) struct Selector<'a> {
+    labels: Labels<'a>,
+    /// The selector's `matchExpressions`, as `(key, operator, values)`.
+    expressions: Vec<(&'a str, &'a str, Vec<&'a str>)>,
+    is_understood: bool,
+}
+
+impl<'a> Selector<'a> {
+    pub fn read(field: &Field<'a>) -> Option<Self> {
+        let expression = |item: &Field<'a>| {
+            let operator = item.get("operator").word(&["In", "NotIn", "Exists", "DoesNotExist"]);
+            (
+                item.get("key").str().unwrap_or_default(),
+                operator.unwrap_or_default(),
+                item.get("values").strings(),
+            )
+        };
+        let expressions = field.get("matchExpressions").items().iter().map(expression).collect();
+        let labels = field.get("matchLabels").labels();
+        field.exists().then(|| Self { labels, expressions, is_understood: field.is_converted() })
+    }
+
+    /// The budget steps for evaluating the selector once.
+    pub fn weight(&self) -> usize {
+        self.labels.len() + self.expressions.iter().map(|(.., values)| 1 + values.len()).sum::<usize>()
+    }
+
+    /// Whether the selector uses no label other than `key`.
+    pub fn reads_only(&self, key: &str) -> bool {
+        self.labels.keys().chain(self.expressions.iter().map(|(key, ..)| key)).all(|read| *read == key)
+    }
+
+    pub fn matches(&self, labels: &Labels<'_>) -> bool {
+        let holds = |(key, operator, values): &(&str, &str, Vec<&str>)| match (*operator, labels.get(key)) {
+            ("In", value) => value.is_some_and(|value| values.contains(value)),
+            ("NotIn", value) => value.is_none_or(|value| !values.contains(value)),
+            ("Exists", value) => value.is_some(),
+            ("DoesNotExist", value) => value.is_none(),
+            _ => false,
+        };
+        self.is_understood && matches(&self.labels, labels) && self.expressions.iter().all(holds)
+    }
+}
+
 /// The protocol that an `appProtocol` or a port name such as `http-web` declares.
 pub(crate) fn declared_protocol(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();

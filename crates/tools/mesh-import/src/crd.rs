@@ -172,14 +172,14 @@ impl Writer<'_> {
         self.objects.push(content);
     }
 
+    /// Adds an object whose content is a `spec`.
+    fn add_spec(&mut self, group: &str, version: &str, kind: &str, name: &Name, spec: Json) {
+        self.add_object(&format!("{group}/{version}"), kind, name, json!({ "spec": spec }));
+    }
+
     /// Adds a Praetor custom resource in the config entry's namespace.
     fn add_resource(&mut self, kind: &str, name: &str, spec: Json) {
-        self.add_object(
-            &format!("{CONSUL}/v1alpha1"),
-            kind,
-            &Name::new(self.namespace(), name),
-            json!({ "spec": spec }),
-        );
+        self.add_spec(CONSUL, "v1alpha1", kind, &Name::new(self.namespace(), name), spec);
     }
 
     /// Adds a ReferenceGrant that lets objects of kind `from` in the entry's namespace refer to `to`.
@@ -188,13 +188,7 @@ impl Writer<'_> {
             let name = format!("{}.{from}.{kind}.{}", self.namespace(), to.name);
             let from = json!({ "group": GATEWAY_API, "kind": from, "namespace": self.namespace() });
             let spec = json!({ "from": [from], "to": [{ "group": group, "kind": kind, "name": object_name(&to.name) }] });
-            let version = format!("{GATEWAY_API}/v1beta1");
-            self.add_object(
-                &version,
-                "ReferenceGrant",
-                &Name::new(&to.namespace, &name),
-                json!({ "spec": spec }),
-            );
+            self.add_spec(GATEWAY_API, "v1beta1", "ReferenceGrant", &Name::new(&to.namespace, &name), spec);
         }
     }
 

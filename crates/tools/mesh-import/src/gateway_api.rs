@@ -97,7 +97,7 @@ pub(crate) fn convert(to: &mut Converter<'_, '_>) {
 }
 
 /// Returns the target of a reference. The namespace defaults to the referrer's.
-fn referenced(reference: &Field<'_>) -> Name {
+pub(crate) fn referenced(reference: &Field<'_>) -> Name {
     let namespace = reference.get("namespace").str().unwrap_or(&reference.object.namespace);
     Name::new(namespace, &reference.get("name").text())
 }

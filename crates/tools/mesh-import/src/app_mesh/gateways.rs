@@ -8,7 +8,7 @@ use super::{
     Allowed, GROUP, PROTOCOLS, health_check,
     nodes::Nodes,
     proxy_settings,
-    references::{Directory, Selector, ServiceNames},
+    references::{Directory, ServiceNames},
     services::Services,
     spec,
     unresolved::Incomplete,
@@ -16,6 +16,7 @@ use super::{
 use crate::{
     Context,
     budget::LOOKUP_STEPS,
+    cluster::Selector,
     names::Name,
     object::{Field, Object},
 };

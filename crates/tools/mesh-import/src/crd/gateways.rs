@@ -99,15 +99,15 @@ impl Writer<'_> {
             ));
             let redirect = json!({ "type": "RequestRedirect", "requestRedirect": { "scheme": "https", "port": to, "statusCode": 301 } });
             let parent = json!({ "name": object_name(&name.name), "sectionName": section });
-            let route = json!({ "spec": { "parentRefs": [parent], "rules": [{ "filters": [redirect] }] } });
+            let route = json!({ "parentRefs": [parent], "rules": [{ "filters": [redirect] }] });
             let route_name = Name::new(&name.namespace, &format!("{}.{section}", name.name));
-            self.add_object(&format!("{GATEWAY_API}/v1"), "HTTPRoute", &route_name, route);
+            self.add_spec(GATEWAY_API, "v1", "HTTPRoute", &route_name, route);
         }
         let per_port: Vec<Json> = validations.into_values().collect();
         let tls =
             (!per_port.is_empty()).then(|| json!({ "frontend": { "default": {}, "perPort": per_port } }));
         let spec = compact(json!({ "gatewayClassName": "consul", "listeners": listeners, "tls": tls }));
-        self.add_object(&format!("{GATEWAY_API}/v1"), "Gateway", &name, json!({ "spec": spec }));
+        self.add_spec(GATEWAY_API, "v1", "Gateway", &name, spec);
     }
 
     fn listener_tls(&mut self, listener: &ApiGatewayListener) -> Json {
@@ -201,12 +201,7 @@ impl Writer<'_> {
             self.grant(route_kind, ("", "Service"), &name);
         } else {
             (backend["group"], backend["kind"]) = (CONSUL.into(), "MeshService".into());
-            self.add_object(
-                &format!("{CONSUL}/v1alpha1"),
-                "MeshService",
-                &name,
-                json!({ "spec": { "name": name.name } }),
-            );
+            self.add_spec(CONSUL, "v1alpha1", "MeshService", &name, json!({ "name": name.name }));
             self.grant(route_kind, (CONSUL, "MeshService"), &name);
         }
         backend
@@ -228,7 +223,7 @@ impl Writer<'_> {
                 json!({ "parentRefs": parents, "hostnames": route.server_names, "rules": [{ "backendRefs": backends }] }),
             );
             let name = Name::new(self.namespace(), &self.entry.name);
-            self.add_object(&format!("{GATEWAY_API}/v1alpha2"), kind, &name, json!({ "spec": spec }));
+            self.add_spec(GATEWAY_API, "v1alpha2", kind, &name, spec);
         }
     }
 }

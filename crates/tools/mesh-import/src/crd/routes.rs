@@ -113,12 +113,7 @@ impl Writer<'_> {
             };
             let spec =
                 compact(json!({ "parentRefs": parents, "hostnames": route.hostnames, "rules": rules }));
-            self.add_object(
-                &format!("{GATEWAY_API}/v1"),
-                "HTTPRoute",
-                &Name::new(self.namespace(), &name),
-                json!({ "spec": spec }),
-            );
+            self.add_spec(GATEWAY_API, "v1", "HTTPRoute", &Name::new(self.namespace(), &name), spec);
         }
     }
 

@@ -2,30 +2,12 @@
 
 use super::{GROUP, Routes, is_waypoint, referenced};
 use crate::{
-    cluster,
+    cluster::Selector,
     istio::gateway::{Gateway, Listener, Protocol},
     names::Name,
     object::{Field, Labels, Object},
 };
 use types::entry::{ApiGatewayListener, ApiGatewayTls};
-
-fn selects(selector: &Field<'_>, labels: &Labels<'_>) -> bool {
-    let expression = |item: &Field<'_>| {
-        let (value, values) =
-            (labels.get(item.get("key").str().unwrap_or_default()), item.get("values").strings());
-        match item.get("operator").word(&["In", "NotIn", "Exists", "DoesNotExist"]) {
-            Some("In") => value.is_some_and(|value| values.contains(value)),
-            Some("NotIn") => value.is_none_or(|value| !values.contains(value)),
-            Some(operator) => value.is_some() == (operator == "Exists"),
-            None => false,
-        }
-    };
-    let failed = selector.get("matchExpressions").items().iter().filter(|item| !expression(item)).count();
-    cluster::matches(&selector.get("matchLabels").labels(), labels)
-        && failed == 0
-        && selector.exists()
-        && selector.is_converted()
-}
 
 impl<'a> Routes<'_, '_, 'a> {
     /// Converts a Gateway to an API gateway, and returns its index in the list of gateways.
@@ -178,8 +160,8 @@ impl<'a> Routes<'_, '_, 'a> {
         labels.insert("kubernetes.io/metadata.name", namespace);
         let selector = allowed.at("namespaces.selector");
         // If the Namespace is not in the input, its labels are unknown, so `matchExpressions` cannot be evaluated.
-        let is_selected =
-            selects(&selector, &labels) && (known.is_some() || !selector.get("matchExpressions").exists());
+        let is_selected = Selector::read(&selector).is_some_and(|selector| selector.matches(&labels))
+            && (known.is_some() || !selector.get("matchExpressions").exists());
         let is_open = match allowed.at("namespaces.from").word(&["Same", "All", "Selector"]) {
             Some("All") => true,
             Some("Selector") => is_selected,

@@ -201,8 +201,7 @@ impl<'a> Converter<'_, 'a> {
 
     fn referenced(&self, reference: &Field<'a>, wide: &Target) -> Vec<(Target, bool)> {
         reference.get("group").skip();
-        let namespace = reference.get("namespace").str().unwrap_or(&reference.object.namespace);
-        let name = Name::new(namespace, &reference.get("name").text());
+        let name = gateway_api::referenced(reference);
         let of_gateway_api = |index: &usize| self.gateways[*index].origin.group == gateway_api::GROUP;
         let gateways = (0..self.gateways.len()).filter(of_gateway_api);
         let gateway = |index| (Target::Gateway(index), true);
