@@ -2,6 +2,7 @@
 //!
 //! Both also read `POD_NAME`, `POD_NAMESPACE`, `POD_UID`, `POD_IP` and `NODE_NAME`, and share a volume at [`SHARED_DIR`].
 
+pub(crate) mod container;
 pub mod dns;
 pub mod drain;
 pub mod envoy;

@@ -9,21 +9,19 @@ use super::{
 };
 use crate::{
     annotations::{MANAGED_BY, MANAGER, key},
-    sidecar::{self, Lifecycle, Metrics, Settings},
+    sidecar::{self, Lifecycle, Metrics, Settings, container},
 };
 use k8s_openapi::{
     api::core::v1::{
-        Capabilities, ConfigMapVolumeSource, Container, EmptyDirVolumeSource, EnvVar, EnvVarSource,
-        HTTPGetAction, ObjectFieldSelector, PodSecurityContext, PodSpec, PodTemplateSpec, Probe,
-        ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext, Sysctl,
-        TopologySpreadConstraint, Volume, VolumeMount,
+        Capabilities, ConfigMapVolumeSource, Container, EmptyDirVolumeSource, HTTPGetAction,
+        PodSecurityContext, PodSpec, PodTemplateSpec, Probe, ResourceRequirements, SeccompProfile,
+        SecretVolumeSource, SecurityContext, Sysctl, TopologySpreadConstraint, Volume, VolumeMount,
     },
     apimachinery::pkg::{
         apis::meta::v1::{LabelSelector, ObjectMeta},
         util::intstr::IntOrString,
     },
 };
-use serde_json::json;
 use std::collections::BTreeMap;
 
 const READY_PORT: u16 = 21000;
@@ -137,13 +135,14 @@ impl Pod<'_> {
             capabilities: Some(Capabilities { drop: Some(vec!["ALL".to_owned()]), add: None }),
             ..SecurityContext::default()
         };
+        let settings = Settings {
+            namespace: self.namespace.to_owned(),
+            ready_port: Some(READY_PORT),
+            metrics: metrics(self.config),
+            ..self.release.sidecar.clone()
+        };
         Container {
             name: "api-gateway".to_owned(),
-            image: Some(self.release.image.clone()),
-            image_pull_policy: Some(self.release.image_pull_policy.clone())
-                .filter(|policy| !policy.is_empty()),
-            command: Some(vec!["praetor-k8s".to_owned(), "sidecar".to_owned()]),
-            env: Some(self.environment()),
             volume_mounts: Some(mounts),
             resources: self.config.deployment.resources.as_ref().map(requirements),
             readiness_probe: Some(Probe {
@@ -152,35 +151,8 @@ impl Pod<'_> {
                 ..Probe::default()
             }),
             security_context: Some(security),
-            ..Container::default()
+            ..container::base(&self.release.image, &self.release.image_pull_policy, "sidecar", &settings)
         }
-    }
-
-    fn environment(&self) -> Vec<EnvVar> {
-        let fields = [
-            ("POD_NAME", "metadata.name"),
-            ("POD_NAMESPACE", "metadata.namespace"),
-            ("POD_UID", "metadata.uid"),
-            ("POD_IP", "status.podIP"),
-            ("NODE_NAME", "spec.nodeName"),
-        ];
-        let from_field = |(name, path): (&str, &str)| {
-            let field = ObjectFieldSelector { field_path: path.to_owned(), api_version: None };
-            let source = EnvVarSource { field_ref: Some(field), ..EnvVarSource::default() };
-            EnvVar { name: name.to_owned(), value: None, value_from: Some(source) }
-        };
-        let settings = Settings {
-            namespace: self.namespace.to_owned(),
-            ready_port: Some(READY_PORT),
-            metrics: metrics(self.config),
-            ..self.release.sidecar.clone()
-        };
-        let settings = EnvVar {
-            name: sidecar::VARIABLE.to_owned(),
-            value: Some(json!(settings).to_string()),
-            value_from: None,
-        };
-        fields.into_iter().map(from_field).chain([settings]).collect()
     }
 
     fn volumes(&self) -> Vec<(Volume, VolumeMount)> {
@@ -196,7 +168,7 @@ impl Pod<'_> {
         let memory =
             EmptyDirVolumeSource { medium: Some("Memory".to_owned()), ..EmptyDirVolumeSource::default() };
         let shared = Volume { empty_dir: Some(memory), ..Volume::default() };
-        let mut all = vec![mounted("consul-connect-inject-data", sidecar::SHARED_DIR, shared)];
+        let mut all = vec![mounted(container::SHARED_VOLUME, sidecar::SHARED_DIR, shared)];
         if let Some(name) = &self.release.ca_bundle {
             // The controller creates the ConfigMap when it sees the pod. The pod does not start until then.
             let bundle = ConfigMapVolumeSource { name: name.clone(), ..ConfigMapVolumeSource::default() };

@@ -1,8 +1,8 @@
 //! Adapts application containers to the mesh. Records which containers are adapted, because a later webhook may add more.
 
 use super::resources::{containers, containers_mut};
-use crate::upstreams::Upstream;
-use k8s_openapi::api::core::v1::{Container, EnvVar, LifecycleHandler, PodSpec, SleepAction};
+use crate::{sidecar::container::env_var, upstreams::Upstream};
+use k8s_openapi::api::core::v1::{Container, LifecycleHandler, PodSpec, SleepAction};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::{collections::BTreeSet, net::Ipv4Addr};
@@ -67,7 +67,7 @@ pub(super) fn set_variable(container: &mut Container, name: &str, value: String)
     let env = container.env.get_or_insert_default();
     match env.iter_mut().find(|variable| variable.name == name) {
         Some(variable) => variable.value = Some(value),
-        None => env.push(EnvVar { name: name.to_owned(), value: Some(value), value_from: None }),
+        None => env.push(env_var(name, value)),
     }
 }
 
@@ -95,10 +95,6 @@ fn add_upstream_variables<'a>(upstreams: &[Upstream], containers: impl Iterator<
         let env = container.env.get_or_insert_default();
         let mut names: BTreeSet<String> = env.iter().map(|variable| variable.name.clone()).collect();
         let new = variables.iter().filter(|(name, _)| names.insert(name.clone()));
-        env.extend(new.map(|(name, value)| EnvVar {
-            name: name.clone(),
-            value: Some(value.clone()),
-            value_from: None,
-        }));
+        env.extend(new.map(|(name, value)| env_var(name, value.clone())));
     }
 }

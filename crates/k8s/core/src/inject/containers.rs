@@ -8,32 +8,25 @@ use crate::{
     annotations::Invalid,
     sidecar::{
         ADMIN_PORT, CA_BUNDLE_DIR, CA_BUNDLE_VOLUME, INBOUND_PORT, INIT_UID, PROBES_VARIABLE, SHARED_DIR,
-        Settings, UID, VARIABLE,
+        Settings, UID,
+        container::{SHARED_VOLUME, base, env_var},
     },
     upstreams::{self, Upstream},
 };
 use json_patch::PatchOperation;
 use k8s_openapi::api::core::v1::{
-    Capabilities, ConfigMapVolumeSource, Container, ContainerPort, EmptyDirVolumeSource, EnvVar,
-    EnvVarSource, ObjectFieldSelector, PodSpec, SeccompProfile, SecurityContext, Volume, VolumeMount,
+    Capabilities, ConfigMapVolumeSource, Container, ContainerPort, EmptyDirVolumeSource, PodSpec,
+    SeccompProfile, SecurityContext, Volume, VolumeMount,
 };
 use mesh::redirect::DEFAULT_OUTBOUND_PORT;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-const VOLUME: &str = "consul-connect-inject-data";
 const USER_VOLUMES: &str = "consul-sidecar-user-volume";
 const USER_MOUNTS: &str = "consul-sidecar-user-volume-mount";
 const MOUNT_VOLUME: &str = "connect-inject-mount-volume";
 const DNS_PORT: u16 = 8600;
-const POD_FIELDS: [(&str, &str); 5] = [
-    ("POD_NAME", "metadata.name"),
-    ("POD_NAMESPACE", "metadata.namespace"),
-    ("POD_UID", "metadata.uid"),
-    ("POD_IP", "status.podIP"),
-    ("NODE_NAME", "spec.nodeName"),
-];
 
 pub(super) struct Proxy {
     settings: Settings,
@@ -73,7 +66,7 @@ impl Proxy {
         }
         container.security_context = Some(security_context(0, &["NET_ADMIN", "NET_RAW"]));
         // The root file system is read-only, and legacy iptables needs a lock file.
-        let lock = variable("XTABLES_LOCKFILE", format!("{SHARED_DIR}/xtables.lock"));
+        let lock = env_var("XTABLES_LOCKFILE", format!("{SHARED_DIR}/xtables.lock"));
         container.env.get_or_insert_default().push(lock);
         container
     }
@@ -93,7 +86,7 @@ impl Proxy {
         let mut container = self.container(injector, name, "sidecar");
         container.security_context = Some(security_context(UID, &[]));
         if !self.settings.probes.is_empty() {
-            let probes = variable(PROBES_VARIABLE, json!(self.settings.probes).to_string());
+            let probes = env_var(PROBES_VARIABLE, json!(self.settings.probes).to_string());
             container.env.get_or_insert_default().push(probes);
         }
         container
@@ -114,15 +107,6 @@ impl Proxy {
     }
 
     fn container(&self, injector: &Injector, name: String, command: &str) -> Container {
-        let field = |(name, path): (&str, &str)| EnvVar {
-            name: name.to_owned(),
-            value: None,
-            value_from: Some(EnvVarSource {
-                field_ref: Some(ObjectFieldSelector { api_version: None, field_path: path.to_owned() }),
-                ..Default::default()
-            }),
-        };
-        let settings = variable(VARIABLE, json!(self.settings).to_string());
         let ca_bundle = self.settings.ca_pem.as_ref().map(|_| VolumeMount {
             name: CA_BUNDLE_VOLUME.to_owned(),
             mount_path: CA_BUNDLE_DIR.to_owned(),
@@ -131,15 +115,11 @@ impl Proxy {
         });
         Container {
             name,
-            image: Some(injector.image.clone()),
-            image_pull_policy: Some(injector.image_pull_policy.clone()).filter(|policy| !policy.is_empty()),
-            command: Some(vec!["praetor-k8s".to_owned(), command.to_owned()]),
-            env: Some(POD_FIELDS.into_iter().map(field).chain([settings]).collect()),
             volume_mounts: Some(
                 [shared_mount()].into_iter().chain(self.token.clone()).chain(ca_bundle).collect(),
             ),
             termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
-            ..Default::default()
+            ..base(&injector.image, &injector.image_pull_policy, command, &self.settings)
         }
     }
 
@@ -218,7 +198,7 @@ pub(super) fn add_volumes(
     spec: &mut PodSpec,
 ) -> Result<(), Refusal> {
     let memory = EmptyDirVolumeSource { medium: Some("Memory".to_owned()), ..Default::default() };
-    let shared = Volume { name: VOLUME.to_owned(), empty_dir: Some(memory), ..Default::default() };
+    let shared = Volume { name: SHARED_VOLUME.to_owned(), empty_dir: Some(memory), ..Default::default() };
     // The volume is optional because the controller creates the CA ConfigMap only once the namespace has a mesh pod.
     let ca_bundle = ca_bundle.map(|name| Volume {
         name: CA_BUNDLE_VOLUME.to_owned(),
@@ -311,11 +291,7 @@ fn security_context(user: u32, capabilities: &[&str]) -> SecurityContext {
 }
 
 fn shared_mount() -> VolumeMount {
-    VolumeMount { name: VOLUME.to_owned(), mount_path: SHARED_DIR.to_owned(), ..Default::default() }
-}
-
-fn variable(name: &str, value: String) -> EnvVar {
-    EnvVar { name: name.to_owned(), value: Some(value), value_from: None }
+    VolumeMount { name: SHARED_VOLUME.to_owned(), mount_path: SHARED_DIR.to_owned(), ..Default::default() }
 }
 
 fn is_dns_label(name: &str) -> bool {
