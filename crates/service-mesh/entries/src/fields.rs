@@ -1,14 +1,21 @@
 //! Validation of the fields that several kinds of entry share: names, metadata, hosts and HTTP methods.
 
 use crate::refusal::{Checked, ensure, quote};
-use types::{Str, record::Map};
+use std::collections::BTreeSet;
+use types::{Str, entry::Decimal, record::Map};
 
 const META_PAIRS_MAX: usize = 64;
 const META_KEY_MAX: usize = 128;
 const META_VALUE_MAX: usize = 512;
 
 pub(crate) fn named(name: &str) -> Checked {
-    ensure(!name.is_empty(), || "Name is required".to_owned())
+    ensure(!name.is_empty(), || "Name is required")
+}
+
+pub(crate) fn percent(key: &str, value: Option<Decimal>) -> Checked {
+    ensure(value.is_none_or(|v| (0..=Decimal::HUNDRED.0).contains(&v.0)), || {
+        format!("{key} must be between 0 and 100")
+    })
 }
 
 /// Rejects control characters in names.
@@ -55,6 +62,14 @@ pub(crate) const HTTP_METHODS: [&str; 9] =
 
 pub(crate) fn is_http_method(method: &str) -> bool {
     HTTP_METHODS.contains(&method)
+}
+
+pub(crate) fn check_methods(methods: &[Str]) -> Checked {
+    let mut seen = BTreeSet::new();
+    methods.iter().try_for_each(|method| {
+        ensure(is_http_method(method), || format!("Methods contains an invalid method {}", quote(method)))?;
+        ensure(seen.insert(method), || format!("Methods contains {} more than once", quote(method)))
+    })
 }
 
 pub(crate) fn upper(methods: &mut [Str]) {

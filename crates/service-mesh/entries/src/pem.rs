@@ -52,20 +52,22 @@ pub(crate) fn check_pair(certificate: &str, private_key: &str) -> Checked {
 /// Checks Envoy's requirements for a certificate and its chain.
 fn check_usable(cert: &X509Certificate<'_>, chain: &str) -> Checked {
     let has_san = cert.subject_alternative_name().is_ok_and(|names| names.is_some());
-    ensure(has_san || cert.subject().iter_common_name().next().is_some(), || {
-        "certificate must have a common name or a subject alternative name".to_owned()
-    })?;
+    ensure(
+        has_san || cert.subject().iter_common_name().next().is_some(),
+        || "certificate must have a common name or a subject alternative name",
+    )?;
     if let Ok(PublicKey::EC(_)) = cert.public_key().parsed() {
         let curve = cert.public_key().algorithm.parameters.as_ref().and_then(|p| p.as_oid().ok());
         ensure(
             curve.is_some_and(|oid| [OID_EC_P256, OID_NIST_EC_P384, OID_NIST_EC_P521].contains(&oid)),
-            || "ECDSA keys must use the curve P-256, P-384 or P-521".to_owned(),
+            || "ECDSA keys must use the curve P-256, P-384 or P-521",
         )?;
     }
     let is_whole = |pem: Pem| pem.label != "CERTIFICATE" || pem.parse_x509().is_ok();
-    ensure(Pem::iter_from_buffer(chain.as_bytes()).all(|pem| pem.is_ok_and(is_whole)), || {
-        "failed to parse certificate chain".to_owned()
-    })
+    ensure(
+        Pem::iter_from_buffer(chain.as_bytes()).all(|pem| pem.is_ok_and(is_whole)),
+        || "failed to parse certificate chain",
+    )
 }
 
 fn read_key(label: &str, der: &[u8]) -> Result<Key, Refusal> {
@@ -126,7 +128,7 @@ fn check_match(cert: &X509Certificate<'_>, key: &Key) -> Checked {
         (Ok(PublicKey::RSA(_) | PublicKey::EC(_)), _) | (_, Key::Rsa(_) | Key::Curve(_)) => false,
         _ => true,
     };
-    ensure(same, || MISMATCH.to_owned())
+    ensure(same, || MISMATCH)
 }
 
 /// Checks that the common name and DNS SANs are valid hosts.

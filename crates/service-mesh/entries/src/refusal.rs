@@ -35,8 +35,13 @@ impl From<Refusal> for String {
 pub(crate) type Checked = Result<(), Refusal>;
 
 /// Returns an error with `text` unless the condition holds.
-pub(crate) fn ensure(holds: bool, text: impl FnOnce() -> String) -> Checked {
+pub(crate) fn ensure<T: Into<Refusal>>(holds: bool, text: impl FnOnce() -> T) -> Checked {
     if holds { Ok(()) } else { Err(text().into()) }
+}
+
+/// Prefixes an error that starts with a field name with the path of that field's parent.
+pub(crate) fn below(path: &str, checked: Checked) -> Checked {
+    checked.map_err(|why| format!("{path}.{why}").into())
 }
 
 /// Combines errors into one; succeeds if there are none.

@@ -69,9 +69,7 @@ fn inline(encoded: &str) -> Result<String, Refusal> {
             !map.is_empty() && map.values().all(is_pem)
         }),
     };
-    ensure(usable, || {
-        "JSONWebKeySet.Local.JWKS has no valid RSA, EC, OKP or oct signing key in \"keys\"".to_owned()
-    })?;
+    ensure(usable, || "JSONWebKeySet.Local.JWKS has no valid RSA, EC, OKP or oct signing key in \"keys\"")?;
     Ok(document.to_string())
 }
 
@@ -152,12 +150,11 @@ fn trusted_ca(remote: &RemoteKeySet) -> Result<Option<&TrustedCa>, Refusal> {
         "Envoy ignores CaCertificateProviderInstance and would not verify the JWKS server: use TrustedCA",
     )?;
     let (text, encoded) = (ca.inline_string.as_bytes(), ca.inline_bytes.as_bytes());
-    ensure(text.is_empty() || is_bundle(text), || {
-        "TrustedCA.InlineString is not a PEM certificate".to_owned()
-    })?;
+    ensure(text.is_empty() || is_bundle(text), || "TrustedCA.InlineString is not a PEM certificate")?;
     let decoded = STANDARD.decode(encoded).or_else(|_| URL_SAFE.decode(encoded));
-    ensure(encoded.is_empty() || decoded.is_ok_and(|pem| is_bundle(&pem)), || {
-        "TrustedCA.InlineBytes is not a base64-encoded PEM certificate".to_owned()
-    })?;
+    ensure(
+        encoded.is_empty() || decoded.is_ok_and(|pem| is_bundle(&pem)),
+        || "TrustedCA.InlineBytes is not a base64-encoded PEM certificate",
+    )?;
     Ok(Some(ca))
 }

@@ -1,13 +1,16 @@
 //! Faults, mirrors, retries, rewrites, local responses and CORS on routes. Each error starts with the full path of its field.
 
 use super::{Checked, require};
-use crate::refusal::{Refusal, quote};
+use crate::{
+    fields::percent,
+    refusal::{Refusal, below, quote},
+};
 use envoy::format::is_header_name;
 use pattern::{Budget, Dialect, Regex};
 use types::{
     entry::{
-        Cors, Decimal, Fault, HttpRedirect, Reading, RegexRewrite, RetryOptions, RouteDefaults, RoutePolicy,
-        Span, Value,
+        Cors, Fault, HttpRedirect, Reading, RegexRewrite, RetryOptions, RouteDefaults, RouteDestination,
+        RoutePolicy, Span, Value,
     },
     record::EnvoyExtension,
 };
@@ -73,6 +76,21 @@ pub struct Context {
     pub retries: bool,
     /// The route is in a `service-router` and targets the router's own service, so the destination's sidecars know the route.
     pub stays_in_service: bool,
+}
+
+impl Context {
+    /// Derives the context from a route's destination. Only the caller can tell whether the route stays in its service.
+    pub(crate) fn of(to: &RouteDestination) -> Self {
+        let (policy, response_headers) = (to.policy.clone(), to.response_headers.clone());
+        Self {
+            forwards: *to != RouteDestination { policy, response_headers, ..RouteDestination::default() },
+            rewrites_prefix: !to.prefix_rewrite.is_empty(),
+            retries: to.retry_on_connect_failure
+                || !to.retry_on.is_empty()
+                || !to.retry_on_status_codes.is_empty(),
+            stays_in_service: false,
+        }
+    }
 }
 
 /// Whether the proxy responds itself instead of forwarding the request.
@@ -141,18 +159,6 @@ pub(crate) fn status(field: &str, status: u32) -> Checked {
     require((200..=599).contains(&status), format_args!("{field} must be between 200 and 599, not {status}"))
 }
 
-/// Prepends `at` to the field path in an error.
-fn below(at: &str, checked: Checked) -> Checked {
-    checked.map_err(|why| format!("{at}.{why}").into())
-}
-
-fn percent(percent: Option<Decimal>) -> Checked {
-    require(
-        percent.is_none_or(|p| (0..=Decimal::HUNDRED.0).contains(&p.0)),
-        "Percent must be between 0 and 100",
-    )
-}
-
 fn duration(field: &str, span: Span) -> Checked {
     require(
         (MILLISECOND_NS..=DURATION_NS_MAX).contains(&span.0),
@@ -201,7 +207,7 @@ fn fields(policy: &RoutePolicy, context: Context, budget: &mut Budget) -> Checke
             format_args!("Mirrors[{i}] needs Service or ServiceSubset"),
         )?;
         require(names.iter().all(|name| *name != "*"), format_args!("Mirrors[{i}] cannot name a wildcard"))?;
-        below(&format!("Mirrors[{i}]"), percent(mirror.percent))?;
+        below(&format!("Mirrors[{i}]"), percent("Percent", mirror.percent))?;
     }
     host("HostRewrite", &policy.host_rewrite)?;
     if let Some(rewrite) = &policy.path_regex_rewrite {
@@ -266,7 +272,7 @@ fn check_fault(fault: &Fault) -> Checked {
     require(fault.delay.is_some() || fault.abort.is_some(), "Delay or Abort is required")?;
     require(matches!(fault.at.as_str(), "" | "caller" | "callee"), "At must be \"caller\" or \"callee\"")?;
     if let Some(delay) = &fault.delay {
-        below("Delay", duration("Fixed", delay.fixed).and(percent(delay.percent)))?;
+        below("Delay", duration("Fixed", delay.fixed).and(percent("Percent", delay.percent)))?;
     }
     let Some(abort) = &fault.abort else { return Ok(()) };
     match (abort.status, abort.grpc_status.as_str()) {
@@ -281,7 +287,7 @@ fn check_fault(fault: &Fault) -> Checked {
         ),
         _ => Err("Abort.Status cannot be combined with GRPCStatus".into()),
     }?;
-    below("Abort", percent(abort.percent))
+    below("Abort", percent("Percent", abort.percent))
 }
 
 fn check_retry(retry: &RetryOptions, has_condition: bool) -> Checked {

@@ -10,6 +10,7 @@ use crate::{
     pem,
     refusal::{Checked, ensure, quote},
 };
+use service_config::api_gateway::{FILES, INLINE};
 use std::collections::BTreeSet;
 use types::{
     Str, Tenancy,
@@ -19,8 +20,6 @@ use types::{
     },
 };
 
-const INLINE: &str = "inline-certificate";
-const FILES: &str = "file-system-certificate";
 const GATEWAY: &str = "api-gateway";
 
 pub(super) fn normalize_gateway(owner: &Tenancy, b: &mut ApiGateway) {
@@ -61,7 +60,7 @@ fn check_reference(list: &str, r: &ResourceReference) -> Checked {
 }
 
 pub(super) fn check_gateway(b: &ApiGateway) -> Checked {
-    ensure(!b.listeners.is_empty(), || "api gateway must have at least one listener".to_owned())?;
+    ensure(!b.listeners.is_empty(), || "api gateway must have at least one listener")?;
     let mut names = BTreeSet::new();
     for (i, l) in b.listeners.iter().enumerate() {
         let ordinary = l.name.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-');
@@ -93,9 +92,10 @@ fn check_listener(l: &ApiGatewayListener) -> Checked {
     ensure(matches!(l.protocol.as_str(), "tcp" | "http"), || {
         format!("unsupported listener protocol {}, must be one of 'tcp', or 'http'", quote(&l.protocol))
     })?;
-    ensure(l.protocol != "tcp" || l.hostname.is_empty(), || {
-        "hostname specification is not supported when using TCP".to_owned()
-    })?;
+    ensure(
+        l.protocol != "tcp" || l.hostname.is_empty(),
+        || "hostname specification is not supported when using TCP",
+    )?;
     ensure((1..=65535).contains(&l.port), || format!("listener port {} not in the range 1-65535", l.port))?;
     if !l.hostname.is_empty() && l.hostname != "*" {
         let rest = l.hostname.strip_prefix("*.").unwrap_or(&l.hostname);
@@ -115,7 +115,7 @@ fn check_certificate(key: &str, c: &ResourceReference) -> Checked {
     ensure(c.kind == INLINE || c.kind == FILES, || {
         format!("unsupported certificate kind: {}, must be '{FILES}' or '{INLINE}'", quote(&c.kind))
     })?;
-    ensure(!c.name.is_empty(), || "certificate reference must have a name".to_owned())?;
+    ensure(!c.name.is_empty(), || "certificate reference must have a name")?;
     check_reference(key, c)
 }
 
@@ -126,9 +126,7 @@ fn check_parents(parents: &[ResourceReference]) -> Checked {
             format!("unsupported parent kind: {}, must be '{GATEWAY}'", quote(&p.kind))
         })?;
         check_reference("Parents", p)?;
-        ensure(seen.insert((&p.namespace, &p.name, &p.section_name)), || {
-            "route parents must be unique".to_owned()
-        })?;
+        ensure(seen.insert((&p.namespace, &p.name, &p.section_name)), || "route parents must be unique")?;
     }
     Ok(())
 }
@@ -213,7 +211,7 @@ pub(super) fn normalize_tcp_route(owner: &Tenancy, b: &mut TcpRoute) {
 }
 
 pub(super) fn check_tcp_route(b: &TcpRoute) -> Checked {
-    ensure(b.services.len() <= 1, || "tcp-route currently only supports one service".to_owned())?;
+    ensure(b.services.len() <= 1, || "tcp-route currently only supports one service")?;
     b.services.iter().try_for_each(|s| check_exact_tenancy(&s.name))?;
     policy::check_server_names(&b.server_names)?;
     external::check(&b.external_services, false, b.services.iter().map(|s| (&s.name, s.port)))?;

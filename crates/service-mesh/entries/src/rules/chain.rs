@@ -3,7 +3,7 @@
 mod added;
 
 use crate::{
-    fields::{is_http_method, named, upper},
+    fields::{check_methods, named, upper},
     proxy::route_policy::RETRY_CONDITIONS,
     refusal::{Checked, ensure, quote},
 };
@@ -65,16 +65,7 @@ fn check_match(m: &RouteHttpMatch) -> Result<(), String> {
             return Err(format!("QueryParam[{j}] should only contain one of Present, Exact, or Regex"));
         }
     }
-    let mut seen = BTreeSet::new();
-    for method in &m.methods {
-        if !is_http_method(method) {
-            return Err(format!("Methods contains an invalid method {}", quote(method)));
-        }
-        if !seen.insert(method) {
-            return Err(format!("Methods contains {} more than once", quote(method)));
-        }
-    }
-    Ok(())
+    check_methods(&m.methods).map_err(String::from)
 }
 
 fn check_destination(d: &RouteDestination, http: Option<&RouteHttpMatch>) -> Result<(), String> {
@@ -92,7 +83,7 @@ fn check_destination(d: &RouteDestination, http: Option<&RouteHttpMatch>) -> Res
 
 pub(super) fn check_splitter(name: &str, b: &ServiceSplitter) -> Checked {
     named(name)?;
-    ensure(!b.splits.is_empty(), || "no splits configured".to_owned())?;
+    ensure(!b.splits.is_empty(), || "no splits configured")?;
     check_splits(name, &b.splits)
 }
 

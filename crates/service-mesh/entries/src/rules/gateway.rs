@@ -10,7 +10,7 @@ use types::{
     Str, Tenancy,
     entry::{
         ExportConsumer, ExportedServices, GatewaySds, GatewayTls, HeaderModifiers, IngressGateway,
-        IngressListener, IngressService, ServiceRef, TerminatingGateway,
+        IngressListener, IngressService, PassiveHealthCheck, ServiceRef, TerminatingGateway,
     },
 };
 
@@ -31,29 +31,26 @@ pub(super) fn check_ingress(name: &str, owner: &Tenancy, b: &IngressGateway) -> 
         ensure(ports.insert(l.port), || format!("port {} declared on two listeners", l.port))?;
         check_listener(owner, b, l)?;
     }
-    match b.defaults.as_ref().and_then(|d| d.passive_health_check.as_ref()).and_then(passive_health_check) {
-        Some(e) => Err(e.into()),
-        None => Ok(()),
-    }
+    check_passive_health(b.defaults.as_ref().and_then(|d| d.passive_health_check.as_ref()))
 }
 
 fn gateway_tls(t: &GatewayTls) -> Checked {
     tls::check(&t.min_version, &t.max_version, &t.cipher_suites)
 }
 
+fn check_passive_health(check: Option<&PassiveHealthCheck>) -> Checked {
+    check.and_then(passive_health_check).map_or(Ok(()), |why| Err(why.into()))
+}
+
 /// Rejects a wildcard namespace or partition, even if the service name is a wildcard.
 pub(super) fn check_exact_tenancy(s: &ServiceRef) -> Checked {
     let names = [("Name", &s.name), ("Namespace", &s.namespace), ("Partition", &s.partition)];
     one_line("service", names)?;
-    let all =
-        [("Namespace", &s.namespace), ("Partition", &s.partition)].into_iter().find(|(_, n)| n.contains('*'));
-    match all {
-        Some((key, given)) => {
-            Err(format!("{key} of service {} must be an exact name, not {}", quote(&s.name), quote(given))
-                .into())
-        }
-        None => Ok(()),
-    }
+    [("Namespace", &s.namespace), ("Partition", &s.partition)].into_iter().try_for_each(|(key, given)| {
+        ensure(!given.contains('*'), || {
+            format!("{key} of service {} must be an exact name, not {}", quote(&s.name), quote(given))
+        })
+    })
 }
 
 fn check_listener(owner: &Tenancy, gateway: &IngressGateway, l: &IngressListener) -> Checked {
@@ -141,18 +138,15 @@ fn check_service(l: &IngressListener, s: &IngressService, location: &str) -> Che
             )
         })?;
     }
-    match s.passive_health_check.as_ref().and_then(passive_health_check) {
-        Some(e) => Err(e.into()),
-        None => Ok(()),
-    }
+    check_passive_health(s.passive_health_check.as_ref())
 }
 
 fn check_host(host: &str, with_tls: bool) -> Checked {
     if host == "*" {
-        return ensure(!with_tls, || {
-            "Host '*' is not allowed when TLS is enabled, all hosts must be valid DNS records to add as a DNSSAN"
-                .to_owned()
-        });
+        return ensure(
+            !with_tls,
+            || "Host '*' is not allowed when TLS is enabled, all hosts must be valid DNS records to add as a DNSSAN",
+        );
     }
     let name = crate::proxy::ingress::without_port(host);
     let rest = name.strip_prefix("*.").unwrap_or(name);
@@ -169,7 +163,7 @@ pub(super) fn check_terminating(name: &str, owner: &Tenancy, b: &TerminatingGate
     named(name)?;
     let mut seen = BTreeSet::new();
     for s in &b.services {
-        ensure(!s.name.is_empty(), || "Service name cannot be blank.".to_owned())?;
+        ensure(!s.name.is_empty(), || "Service name cannot be blank.")?;
         check_exact_tenancy(&s.name)?;
         ensure(seen.insert((s.name.owner(owner), &s.name.name)), || {
             format!("Service {} was specified more than once within a namespace", quote(&s.name))

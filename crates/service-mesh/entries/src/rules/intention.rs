@@ -1,9 +1,9 @@
 //! Validation of service-intentions entries.
 
 use crate::{
-    fields::{is_http_method, named, one_line, upper},
+    fields::{check_methods, named, one_line, upper},
     intentions::{admission::source_lists, conditions},
-    refusal::{Checked, ensure, quote},
+    refusal::{Checked, below, ensure, quote},
 };
 use service_config::permissions::has_conditions;
 use std::collections::BTreeSet;
@@ -74,18 +74,17 @@ pub(super) fn check(name: &str, owner: &Tenancy, b: &ServiceIntentions) -> Check
     named(name)?;
     wildcard("Name", name)?;
     if owner.namespace() == ANY {
-        ensure(name == ANY, || "Name: exact value cannot follow wildcard namespace".to_owned())?;
-        ensure(b.jwt.is_none(), || "JWT cannot be specified with a wildcard namespace".to_owned())?;
+        ensure(name == ANY, || "Name: exact value cannot follow wildcard namespace")?;
+        ensure(b.jwt.is_none(), || "JWT cannot be specified with a wildcard namespace")?;
     }
     if let Some(jwt) = &b.jwt {
         check_jwt(jwt)?;
     }
-    ensure(!b.sources.is_empty() || !b.dry_run_sources.is_empty(), || {
-        "At least one source is required".to_owned()
-    })?;
-    ensure(!b.dry_run || b.sources.is_empty(), || {
-        "DryRun cannot be set with both Sources and DryRunSources".to_owned()
-    })?;
+    ensure(!b.sources.is_empty() || !b.dry_run_sources.is_empty(), || "At least one source is required")?;
+    ensure(
+        !b.dry_run || b.sources.is_empty(),
+        || "DryRun cannot be set with both Sources and DryRunSources",
+    )?;
     source_lists(b).into_iter().try_for_each(|(key, sources)| check_sources(key, name, owner, sources))
 }
 
@@ -206,20 +205,9 @@ fn check_http(field_path: &str, h: &IntentionHttp) -> Checked {
             format!("{field_path} should set one of Exact, Prefix, Suffix, or Contains when using IgnoreCase")
         })?;
     }
-    let mut seen = BTreeSet::new();
-    for method in &h.methods {
-        ensure(is_http_method(method), || {
-            format!("{field_path}.Methods contains an invalid method {}", quote(method))
-        })?;
-        ensure(seen.insert(method), || {
-            format!("{field_path}.Methods contains {} more than once", quote(method))
-        })?;
-    }
-    Ok(())
+    below(field_path, check_methods(&h.methods))
 }
 
 fn check_jwt(jwt: &IntentionJwt) -> Checked {
-    jwt.providers
-        .iter()
-        .try_for_each(|p| ensure(!p.name.is_empty(), || "JWT provider name is required".to_owned()))
+    jwt.providers.iter().try_for_each(|p| ensure(!p.name.is_empty(), || "JWT provider name is required"))
 }

@@ -50,9 +50,10 @@ pub(super) fn check(name: &str, b: &JwtProvider) -> Checked {
     check_keys(b.json_web_key_set.as_ref().ok_or("JSONWebKeySet is required")?)?;
     let errors: Vec<String> = b.locations.iter().filter_map(location).map(str::to_owned).collect();
     all_of(&errors)?;
-    ensure(b.forwarding.as_ref().is_none_or(|f| !f.header_name.is_empty()), || {
-        "Header name required for forwarding config".to_owned()
-    })?;
+    ensure(
+        b.forwarding.as_ref().is_none_or(|f| !f.header_name.is_empty()),
+        || "Header name required for forwarding config",
+    )?;
     ensure(b.issuer.len() <= ISSUER_MAX, || format!("Issuer exceeds maximum length {ISSUER_MAX}"))?;
     check_headers(b)?;
     check_count("ClockSkewSeconds", b.clock_skew_seconds)?;
@@ -120,16 +121,15 @@ fn check_keys(keys: &JsonWebKeySet) -> Checked {
 }
 
 fn check_local(local: &LocalKeySet) -> Checked {
-    ensure(local.jwks.is_empty() != local.filename.is_empty(), || {
-        "must specify exactly one of String or filename for local keyset".to_owned()
-    })?;
-    ensure(STANDARD.decode(local.jwks.as_str()).is_ok(), || {
-        "JWKS must be valid base64 encoded string".to_owned()
-    })
+    ensure(
+        local.jwks.is_empty() != local.filename.is_empty(),
+        || "must specify exactly one of String or filename for local keyset",
+    )?;
+    ensure(STANDARD.decode(local.jwks.as_str()).is_ok(), || "JWKS must be valid base64 encoded string")
 }
 
 fn check_remote(remote: &RemoteKeySet) -> Checked {
-    ensure(!remote.uri.is_empty(), || "Remote JWKS URI is required".to_owned())?;
+    ensure(!remote.uri.is_empty(), || "Remote JWKS URI is required")?;
     ensure(is_request_uri(&remote.uri), || {
         format!("Remote JWKS URI is invalid: parse {}: invalid URI for request", quote(&remote.uri))
     })?;
@@ -137,9 +137,10 @@ fn check_remote(remote: &RemoteKeySet) -> Checked {
     check_count("RetryPolicy.NumRetries", remote.retry_policy.as_ref().map_or(0, |r| r.num_retries))?;
     check_duration("CacheDuration", remote.cache_duration)?;
     if let Some(back_off) = remote.retry_policy.as_ref().and_then(|r| r.back_off.as_ref()) {
-        ensure(back_off.max_interval.0 == 0 || back_off.max_interval >= back_off.base_interval, || {
-            "retry policy backoff's MaxInterval should be greater or equal to BaseInterval".to_owned()
-        })?;
+        ensure(
+            back_off.max_interval.0 == 0 || back_off.max_interval >= back_off.base_interval,
+            || "retry policy backoff's MaxInterval should be greater or equal to BaseInterval",
+        )?;
         check_duration("RetryPolicyBackOff.BaseInterval", back_off.base_interval)?;
         check_duration("RetryPolicyBackOff.MaxInterval", back_off.max_interval)?;
     }
@@ -162,16 +163,16 @@ fn check_cluster(c: &KeySetCluster) -> Checked {
         format!("unsupported jwks cluster discovery type: {}", quote(word))
     })?;
     let Some(tls) = &c.tls_certificates else { return Ok(()) };
-    ensure(tls.provider.is_some() != tls.trusted_ca.is_some(), || {
-        "must specify exactly one of: CaCertificateProviderInstance or TrustedCA for JKWS' TLSCertificates"
-            .to_owned()
-    })?;
+    ensure(
+        tls.provider.is_some() != tls.trusted_ca.is_some(),
+        || "must specify exactly one of: CaCertificateProviderInstance or TrustedCA for JKWS' TLSCertificates",
+    )?;
     let Some(ca) = &tls.trusted_ca else { return Ok(()) };
     let set = [&ca.filename, &ca.environment_variable, &ca.inline_string, &ca.inline_bytes];
-    ensure(set.into_iter().filter(|t| !t.is_empty()).count() == 1, || {
-        "must specify exactly one of: Filename, EnvironmentVariable, InlineString or InlineBytes for JWKS's TrustedCA"
-            .to_owned()
-    })
+    ensure(
+        set.into_iter().filter(|t| !t.is_empty()).count() == 1,
+        || "must specify exactly one of: Filename, EnvironmentVariable, InlineString or InlineBytes for JWKS's TrustedCA",
+    )
 }
 
 fn location(l: &JwtLocation) -> Option<&'static str> {

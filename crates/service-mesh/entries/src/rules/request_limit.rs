@@ -31,9 +31,10 @@ pub(super) fn check(name: &Str, tenancy: &Tenancy, b: &RequestLimit) -> Checked 
     ensure(!name.contains(|c: char| c.is_control() || c == '*' || c == '/'), || {
         format!("Name {} must not contain '*', '/' or control characters", quote(name))
     })?;
-    ensure(tenancy.is_default(), || {
-        "Partition and Namespace must be \"default\": the entry applies to all of them".to_owned()
-    })?;
+    ensure(
+        tenancy.is_default(),
+        || "Partition and Namespace must be \"default\": the entry applies to all of them",
+    )?;
     let modes = [RequestLimit::ENFORCING, RequestLimit::PERMISSIVE, RequestLimit::DISABLED];
     ensure(modes.contains(&b.mode.as_str()), || {
         format!("Mode must be \"enforcing\", \"permissive\" or \"disabled\", not {}", quote(&b.mode))

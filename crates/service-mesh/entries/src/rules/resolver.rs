@@ -4,9 +4,8 @@ mod policy;
 
 use crate::{
     fields::named,
-    refusal::{Checked, ensure, quote},
+    refusal::{Checked, below, ensure, quote},
 };
-use policy::within;
 use types::{
     entry::{Failover, HashPolicy, LoadBalancer, ProxyDefaults, Redirect, ServiceResolver},
     record::CheckServiceNode,
@@ -34,9 +33,7 @@ pub(super) fn check(name: &str, b: &ServiceResolver) -> Checked {
     ensure(known(&b.default_subset), || {
         format!("DefaultSubset {} is not a valid subset", quote(&b.default_subset))
     })?;
-    ensure(b.redirect.is_none() || b.failover.is_empty(), || {
-        "Redirect and Failover cannot both be set".to_owned()
-    })?;
+    ensure(b.redirect.is_none() || b.failover.is_empty(), || "Redirect and Failover cannot both be set")?;
     if let Some(r) = &b.redirect {
         check_redirect(r)?;
         ensure(r.service != name || known(&r.service_subset), || {
@@ -60,7 +57,7 @@ pub(super) fn check(name: &str, b: &ServiceResolver) -> Checked {
             )
         })?;
     }
-    within("PrioritizeByLocality", b.prioritize_by_locality.iter().try_for_each(policy::check_locality))?;
+    below("PrioritizeByLocality", b.prioritize_by_locality.iter().try_for_each(policy::check_locality))?;
     for (what, t) in [("ConnectTimeout", b.connect_timeout), ("RequestTimeout", b.request_timeout)] {
         ensure(t.0 >= 0, || format!("Bad {what} '{}', must be >= 0", api::duration::GoDuration(t.0)))?;
     }
@@ -75,28 +72,29 @@ fn check_policies(name: &str, b: &ServiceResolver) -> Checked {
             .redirect
             .as_ref()
             .is_some_and(|r| !r.service.is_empty() && !r.service.eq_ignore_ascii_case(name));
-        ensure(!elsewhere, || {
-            "Policy cannot be set with a Redirect to another service: set it on that service".to_owned()
-        })?;
+        ensure(
+            !elsewhere,
+            || "Policy cannot be set with a Redirect to another service: set it on that service",
+        )?;
         for (key, twice) in [
             ("LoadBalancer", p.load_balancer.is_some() && balancer.is_some()),
             ("ConnectTimeout", p.connect_timeout.0 != 0 && b.connect_timeout.0 != 0),
         ] {
             ensure(!twice, || format!("Policy.{key} cannot be set with {key}"))?;
         }
-        within("Policy", policy::check(p, balancer))?;
+        below("Policy", policy::check(p, balancer))?;
         balancer = p.load_balancer.as_ref().or(balancer);
     }
     b.subsets.iter().try_for_each(|(subset, s)| {
         let checked = s.policy.iter().try_for_each(|p| policy::check(p, balancer));
-        within(&format!("Subsets[{}].Policy", quote(subset)), checked)
+        below(&format!("Subsets[{}].Policy", quote(subset)), checked)
     })
 }
 
 pub(super) fn check_defaults(b: &ProxyDefaults) -> Checked {
     b.failover_policy.iter().try_for_each(policy::check_failover_mode)?;
-    within("PrioritizeByLocality", b.prioritize_by_locality.iter().try_for_each(policy::check_locality))?;
-    within("DestinationDefaults", b.destination_defaults.iter().try_for_each(|p| policy::check(p, None)))
+    below("PrioritizeByLocality", b.prioritize_by_locality.iter().try_for_each(policy::check_locality))?;
+    below("DestinationDefaults", b.destination_defaults.iter().try_for_each(|p| policy::check(p, None)))
 }
 
 fn is_subset_name(name: &str) -> bool {
@@ -109,7 +107,7 @@ fn is_subset_name(name: &str) -> bool {
 }
 
 fn check_redirect(r: &Redirect) -> Checked {
-    ensure(*r != Redirect::default(), || "Redirect is empty".to_owned())?;
+    ensure(*r != Redirect::default(), || "Redirect is empty")?;
     if r.service.is_empty() {
         for (what, text) in [
             ("ServiceSubset", &r.service_subset),
@@ -121,13 +119,9 @@ fn check_redirect(r: &Redirect) -> Checked {
         }
     }
     if !r.peer.is_empty() {
-        ensure(r.service_subset.is_empty(), || {
-            "Redirect.Peer cannot be set with Redirect.ServiceSubset".to_owned()
-        })?;
-        ensure(r.partition.is_empty(), || "Redirect.Partition cannot be set with Redirect.Peer".to_owned())?;
-        ensure(r.datacenter.is_empty(), || {
-            "Redirect.Peer cannot be set with Redirect.Datacenter".to_owned()
-        })?;
+        ensure(r.service_subset.is_empty(), || "Redirect.Peer cannot be set with Redirect.ServiceSubset")?;
+        ensure(r.partition.is_empty(), || "Redirect.Partition cannot be set with Redirect.Peer")?;
+        ensure(r.datacenter.is_empty(), || "Redirect.Peer cannot be set with Redirect.Datacenter")?;
     }
     for (what, text) in [
         ("ServiceSubset", &r.service_subset),
@@ -165,7 +159,7 @@ fn check_failover(field_path: &str, f: &Failover) -> Checked {
     }
     if let Some(p) = &f.policy {
         policy::check_failover_mode(p).map_err(|why| format!("{field_path}: {why}"))?;
-        within(&format!("{field_path}.Policy"), policy::check_regions(&p.regions))?;
+        below(&format!("{field_path}.Policy"), policy::check_regions(&p.regions))?;
     }
     if !f.targets.is_empty() {
         for (what, set) in [
@@ -222,30 +216,20 @@ fn check_load_balancer(l: &LoadBalancer) -> Checked {
     Ok(())
 }
 
-fn check_hash_policy(p: &HashPolicy) -> Result<(), String> {
+fn check_hash_policy(p: &HashPolicy) -> Checked {
     let (field, value) = (p.field.as_str(), !p.field_value.is_empty());
-    if !matches!(field, "" | "header" | "cookie" | "query_parameter") {
-        return Err(format!("{} is not a supported field", quote(field)));
-    }
-    if p.source_ip && !field.is_empty() {
-        return Err(format!("A single hash policy cannot hash both a source address and a {}", quote(field)));
-    }
-    if p.source_ip && value {
-        return Err("A FieldValue cannot be specified when hashing SourceIP".to_owned());
-    }
-    if !field.is_empty() && !value {
-        return Err(format!("Field {} was specified without a FieldValue", quote(field)));
-    }
-    if field.is_empty() && value {
-        return Err("FieldValue requires a Field to apply to".to_owned());
-    }
-    if let Some(c) = &p.cookie_config {
-        if field != "cookie" {
-            return Err(format!("cookie_config provided for {}", quote(field)));
-        }
-        if c.session && c.ttl.0 != 0 {
-            return Err("a session cookie cannot have an associated TTL".to_owned());
-        }
-    }
-    Ok(())
+    ensure(matches!(field, "" | "header" | "cookie" | "query_parameter"), || {
+        format!("{} is not a supported field", quote(field))
+    })?;
+    ensure(!p.source_ip || field.is_empty(), || {
+        format!("A single hash policy cannot hash both a source address and a {}", quote(field))
+    })?;
+    ensure(!p.source_ip || !value, || "A FieldValue cannot be specified when hashing SourceIP")?;
+    ensure(field.is_empty() || value, || {
+        format!("Field {} was specified without a FieldValue", quote(field))
+    })?;
+    ensure(!field.is_empty() || !value, || "FieldValue requires a Field to apply to")?;
+    let Some(cookie) = &p.cookie_config else { return Ok(()) };
+    ensure(field == "cookie", || format!("cookie_config provided for {}", quote(field)))?;
+    ensure(!cookie.session || cookie.ttl.0 == 0, || "a session cookie cannot have an associated TTL")
 }

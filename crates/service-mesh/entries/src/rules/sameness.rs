@@ -16,7 +16,7 @@ const MEMBER_NAME_MAX: usize = 128;
 pub(super) fn check(name: &Str, b: &SamenessGroup) -> Checked {
     named(name)?;
     ensure(!name.contains(['*', '/']), || format!("Name {} must not contain '*' or '/'", quote(name)))?;
-    ensure(!b.members.is_empty(), || "At least one member is required".to_owned())?;
+    ensure(!b.members.is_empty(), || "At least one member is required")?;
     ensure(b.members.len() <= GROUP_MEMBERS_MAX, || {
         format!("Members exceeds maximum element count {GROUP_MEMBERS_MAX}")
     })?;

@@ -10,11 +10,11 @@ use crate::{
 };
 use std::{collections::BTreeSet, net::IpAddr};
 use types::{
-    Str,
     entry::{
         Destination, PROXY_DEFAULTS_NAME, PassiveHealthCheck, ProxyDefaults, ServiceDefaults, UpstreamLimits,
         UpstreamSettings,
     },
+    names::fold,
     record::{AccessLogs, EnvoyExtension, Map},
 };
 
@@ -29,24 +29,18 @@ const EXTENSIONS: [&str; 6] = [
 ];
 
 pub(super) fn normalize(b: &mut ServiceDefaults) {
-    b.protocol = lower(&b.protocol);
+    b.protocol = fold(&b.protocol);
     if let Some(upstreams) = &mut b.upstream_config {
         for u in upstreams.overrides.iter_mut().chain(&mut upstreams.defaults) {
-            u.protocol = lower(&u.protocol);
+            u.protocol = fold(&u.protocol);
             u.connect_timeout_ms = u.connect_timeout_ms.max(0);
         }
     }
 }
 
-fn lower(text: &str) -> Str {
-    types::names::fold(text)
-}
-
 pub(super) fn check(name: &str, pairs: &Map, b: &ServiceDefaults) -> Checked {
     named(name)?;
-    ensure(name != "*", || {
-        "service-defaults name must be the name of a service, and not a wildcard".to_owned()
-    })?;
+    ensure(name != "*", || "service-defaults name must be the name of a service, and not a wildcard")?;
     mutual_tls_mode(&b.mutual_tls_mode)?;
     let mut errors = meta(pairs);
     if !matches!(b.protocol.as_str(), "" | "tcp" | "http" | "http2" | "grpc") {
@@ -220,15 +214,15 @@ pub(super) fn check_proxy_defaults(name: &str, b: &ProxyDefaults) -> Checked {
 fn access_logs(l: &AccessLogs) -> Checked {
     let kind = l.kind.as_str();
     ensure(matches!(kind, "" | "file" | "stderr" | "stdout"), || format!("invalid access log type: {kind}"))?;
-    ensure(kind != "file" || !l.path.is_empty(), || {
-        "path must be specified when using file type access logs".to_owned()
-    })?;
-    ensure(kind == "file" || l.path.is_empty(), || {
-        "path is only valid for file type access logs".to_owned()
-    })?;
-    ensure(l.json_format.is_empty() || l.text_format.is_empty(), || {
-        "cannot specify both access log JSONFormat and TextFormat".to_owned()
-    })?;
+    ensure(
+        kind != "file" || !l.path.is_empty(),
+        || "path must be specified when using file type access logs",
+    )?;
+    ensure(kind == "file" || l.path.is_empty(), || "path is only valid for file type access logs")?;
+    ensure(
+        l.json_format.is_empty() || l.text_format.is_empty(),
+        || "cannot specify both access log JSONFormat and TextFormat",
+    )?;
     if !l.json_format.is_empty() {
         serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(&l.json_format)
             .map_err(|e| format!("invalid access log json for JSON format: {e}"))?;

@@ -44,7 +44,6 @@ pub(super) fn check(min: &str, max: &str, suites: &[Str]) -> Checked {
     ensure(suites.is_empty() || min != "TLSv1_3", || {
         "configuring CipherSuites is only applicable to connections negotiated with TLS 1.2 or earlier, \
          TLSMinVersion is set to TLSv1_3"
-            .to_owned()
     })?;
     suites.iter().try_for_each(|s| {
         ensure(SUITES.contains(&s.as_str()), || {

@@ -38,14 +38,13 @@ pub(super) fn check<'a>(
 
 fn check_one(service: &ExternalService, http: bool) -> Checked {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-    ensure((1..=253).contains(&service.name.len()) && service.name.bytes().all(is_plain), || {
-        "Name must have 1 to 253 letters, digits, dashes, underscores or dots".to_owned()
-    })?;
+    ensure(
+        (1..=253).contains(&service.name.len()) && service.name.bytes().all(is_plain),
+        || "Name must have 1 to 253 letters, digits, dashes, underscores or dots",
+    )?;
     let alone = ExternalService { name: service.name.clone(), unresolved: true, ..Default::default() };
-    ensure(!service.unresolved || *service == alone, || {
-        "Unresolved excludes all fields but Name".to_owned()
-    })?;
-    ensure(http || !service.http2, || "HTTP2 needs an http-route".to_owned())?;
+    ensure(!service.unresolved || *service == alone, || "Unresolved excludes all fields but Name")?;
+    ensure(http || !service.http2, || "HTTP2 needs an http-route")?;
     ensure(service.addresses.len() <= EXTERNAL_ADDRESSES_MAX, || {
         format!("Addresses has more than {EXTERNAL_ADDRESSES_MAX} items")
     })?;
@@ -59,13 +58,15 @@ fn check_one(service: &ExternalService, http: bool) -> Checked {
 }
 
 fn check_tls(tls: &ExternalTls) -> Checked {
-    ensure(tls.ca.is_empty() || pem::are_certificates(&tls.ca), || {
-        "TLS.CA must consist of PEM certificates".to_owned()
-    })?;
-    ensure(tls.sni.is_empty() || is_hostname(&tls.sni), || "TLS.SNI must be a DNS hostname".to_owned())?;
-    ensure(!(tls.sni.is_empty() && tls.subject_alt_names.is_empty()), || {
-        "TLS needs SNI or SubjectAltNames to verify the certificate".to_owned()
-    })?;
+    ensure(
+        tls.ca.is_empty() || pem::are_certificates(&tls.ca),
+        || "TLS.CA must consist of PEM certificates",
+    )?;
+    ensure(tls.sni.is_empty() || is_hostname(&tls.sni), || "TLS.SNI must be a DNS hostname")?;
+    ensure(
+        !(tls.sni.is_empty() && tls.subject_alt_names.is_empty()),
+        || "TLS needs SNI or SubjectAltNames to verify the certificate",
+    )?;
     let is_name = |name: &str| {
         is_hostname(name.strip_prefix("*.").unwrap_or(name))
             || name.contains(':') && name.bytes().all(|b| b.is_ascii_graphic())

@@ -17,9 +17,7 @@ use service_config::api_gateway::{default_jwt, destination, override_jwt, route_
 use std::{collections::BTreeSet, net::IpAddr};
 use types::{
     Str,
-    entry::{
-        ApiGatewayListener, ApiGatewayTls, HttpFilters, HttpRule, IntentionJwt, RouteDestination, RoutePolicy,
-    },
+    entry::{ApiGatewayListener, ApiGatewayTls, HttpFilters, HttpRule, IntentionJwt, RoutePolicy},
 };
 
 /// Maximum number of trusted proxies in front of a listener.
@@ -78,40 +76,37 @@ fn check_listener(l: &ApiGatewayListener) -> Checked {
         jwt.map_or(Ok(()), |jwt| check_jwt(key, jwt))?;
     }
     if let Some(hops) = l.trusted_hops {
-        ensure(http, || "TrustedHops needs the protocol http".to_owned())?;
+        ensure(http, || "TrustedHops needs the protocol http")?;
         ensure(hops <= LISTENER_HOPS_MAX, || format!("TrustedHops must be at most {LISTENER_HOPS_MAX}"))?;
     }
-    ensure(http || !l.route_priorities, || "RoutePriorities needs the protocol http".to_owned())?;
+    ensure(http || !l.route_priorities, || "RoutePriorities needs the protocol http")?;
     let tls = &l.tls;
-    ensure(!tls.accept_untrusted || tls.client_certificate_optional, || {
-        "TLS.AcceptUntrusted needs ClientCertificateOptional".to_owned()
-    })?;
+    ensure(
+        !tls.accept_untrusted || tls.client_certificate_optional,
+        || "TLS.AcceptUntrusted needs ClientCertificateOptional",
+    )?;
     let terminates = !tls.certificates.is_empty();
     if tls.passthrough {
-        ensure(!http, || "TLS.Passthrough needs the protocol tcp".to_owned())?;
+        ensure(!http, || "TLS.Passthrough needs the protocol tcp")?;
         let alone =
             ApiGatewayTls { passthrough: true, redirect_from: tls.redirect_from, ..Default::default() };
-        ensure(*tls == alone, || {
-            "TLS.Passthrough cannot be set with other TLS settings than RedirectFrom".to_owned()
-        })?;
+        ensure(*tls == alone, || "TLS.Passthrough cannot be set with other TLS settings than RedirectFrom")?;
     }
     if tls.redirect_from != 0 {
-        ensure(tls.passthrough || (http && terminates), || {
-            "TLS.RedirectFrom needs Passthrough, or the protocol http and Certificates".to_owned()
-        })?;
-        ensure(tls.redirect_from <= 65535 && i64::from(tls.redirect_from) != l.port, || {
-            "TLS.RedirectFrom must be a port in the range 1-65535 other than the listener's".to_owned()
-        })?;
+        ensure(
+            tls.passthrough || (http && terminates),
+            || "TLS.RedirectFrom needs Passthrough, or the protocol http and Certificates",
+        )?;
+        ensure(
+            tls.redirect_from <= 65535 && i64::from(tls.redirect_from) != l.port,
+            || "TLS.RedirectFrom must be a port in the range 1-65535 other than the listener's",
+        )?;
     }
     if tls.client_ca.is_empty() {
-        return ensure(!tls.client_certificate_optional, || {
-            "TLS.ClientCertificateOptional needs ClientCA".to_owned()
-        });
+        return ensure(!tls.client_certificate_optional, || "TLS.ClientCertificateOptional needs ClientCA");
     }
-    ensure(terminates, || "TLS.ClientCA needs Certificates".to_owned())?;
-    ensure(pem::are_certificates(&tls.client_ca), || {
-        "TLS.ClientCA must consist of PEM certificates".to_owned()
-    })
+    ensure(terminates, || "TLS.ClientCA needs Certificates")?;
+    ensure(pem::are_certificates(&tls.client_ca), || "TLS.ClientCA must consist of PEM certificates")
 }
 
 fn check_jwt(key: &str, jwt: &IntentionJwt) -> Checked {
@@ -146,29 +141,24 @@ pub(super) fn check_rule(rule: &HttpRule, budget: &mut Budget) -> Checked {
     jwt.iter().try_for_each(|jwt| check_jwt("Filters.JWT", jwt))?;
     access::check("Filters.Access", &filters.access, true, budget)?;
     if rule.responds() {
-        ensure(rule.services.is_empty(), || {
-            "Services cannot be set with Filters.Redirect or Filters.DirectResponse".to_owned()
-        })?;
+        ensure(
+            rule.services.is_empty(),
+            || "Services cannot be set with Filters.Redirect or Filters.DirectResponse",
+        )?;
     } else if has_policy(filters) || jwt.is_some() || !filters.access.is_empty() {
-        ensure(!rule.services.is_empty(), || {
-            "Services is required without Filters.Redirect or Filters.DirectResponse".to_owned()
-        })?;
+        ensure(
+            !rule.services.is_empty(),
+            || "Services is required without Filters.Redirect or Filters.DirectResponse",
+        )?;
     }
     let to = destination(rule, "");
-    let (policy, response_headers) = (to.policy.clone(), to.response_headers.clone());
     let sets_host = to.request_headers.iter().flat_map(|h| &h.set).any(|(k, v)| is_host_rewrite(k, v));
-    ensure(!sets_host || policy.host_rewrite.is_empty(), || {
-        "Filters.HostRewrite cannot be combined with Host in Headers".to_owned()
-    })?;
-    let context = Context {
-        forwards: !rule.services.is_empty()
-            || to != RouteDestination { policy, response_headers, ..Default::default() },
-        rewrites_prefix: !to.prefix_rewrite.is_empty(),
-        retries: to.retry_on_connect_failure
-            || !to.retry_on.is_empty()
-            || !to.retry_on_status_codes.is_empty(),
-        stays_in_service: false,
-    };
+    ensure(
+        !sets_host || to.policy.host_rewrite.is_empty(),
+        || "Filters.HostRewrite cannot be combined with Host in Headers",
+    )?;
+    let mut context = Context::of(&to);
+    context.forwards |= !rule.services.is_empty();
     check_policy("Filters", &to.policy, context, budget)?;
     filters.policy.mirrors.iter().enumerate().try_for_each(|(i, mirror)| {
         ensure(!mirror.service.is_empty(), || format!("Filters.Mirrors[{i}].Service is required"))

@@ -54,15 +54,8 @@ fn context(name: &str, to: &RouteDestination) -> Context {
     // Compare only names, since the API request may still override the entry's namespace. If a route turns out to cross namespaces, that
     // is reported when proxies are configured.
     let is_own = |service: &str| service.is_empty() || fold(service) == fold(name);
-    let (policy, response_headers) = (to.policy.clone(), to.response_headers.clone());
-    Context {
-        forwards: *to != RouteDestination { policy, response_headers, ..RouteDestination::default() },
-        rewrites_prefix: !to.prefix_rewrite.is_empty(),
-        retries: to.retry_on_connect_failure
-            || !to.retry_on.is_empty()
-            || !to.retry_on_status_codes.is_empty(),
-        stays_in_service: is_own(&to.service) && to.splits.iter().all(|s| is_own(&s.service)),
-    }
+    let stays_in_service = is_own(&to.service) && to.splits.iter().all(|s| is_own(&s.service));
+    Context { stays_in_service, ..Context::of(to) }
 }
 
 fn check_caller(caller: &RouteCaller) -> Result<(), &'static str> {

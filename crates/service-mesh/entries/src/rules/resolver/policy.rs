@@ -1,12 +1,15 @@
 //! Destination policies and locality settings. Errors start with the field's path within the checked block.
 
-use crate::refusal::{Checked, ensure, quote};
+use crate::{
+    fields::percent,
+    refusal::{Checked, below, ensure, quote},
+};
 use std::collections::BTreeSet;
 use types::{
     Str,
     entry::{
-        Decimal, DestinationPolicy, FailoverPolicy, LoadBalancer, OutlierDetection, PoolLimits,
-        PrioritizeByLocality, Span, TcpKeepalive,
+        DestinationPolicy, FailoverPolicy, LoadBalancer, OutlierDetection, PoolLimits, PrioritizeByLocality,
+        Span, TcpKeepalive,
     },
 };
 
@@ -20,34 +23,28 @@ const KEEPALIVE_SECONDS_MAX: i64 = 32_767;
 /// Linux's maximum number of keepalive probes.
 const KEEPALIVE_PROBES_MAX: u32 = 127;
 
-/// Prefixes an error with the path of its block.
-pub(super) fn within(path: &str, checked: Checked) -> Checked {
-    checked.map_err(|why| format!("{path}.{why}").into())
-}
-
 /// Validates a destination policy. `inherited` is the load balancer that applies if the policy sets none.
 pub(super) fn check(p: &DestinationPolicy, inherited: Option<&LoadBalancer>) -> Checked {
     duration("ConnectTimeout", p.connect_timeout)?;
-    within("Limits", p.limits.iter().try_for_each(limits))?;
-    within("OutlierDetection", p.outlier_detection.iter().try_for_each(outlier_detection))?;
-    within("TCPKeepalive", p.tcp_keepalive.iter().try_for_each(keepalive))?;
+    below("Limits", p.limits.iter().try_for_each(limits))?;
+    below("OutlierDetection", p.outlier_detection.iter().try_for_each(outlier_detection))?;
+    below("TCPKeepalive", p.tcp_keepalive.iter().try_for_each(keepalive))?;
     if let Some(balancer) = &p.load_balancer {
         super::check_load_balancer(balancer).map_err(|why| format!("LoadBalancer: {why}"))?;
         crate::proxy::load_balancer(balancer).map_err(|why| format!("LoadBalancer.{why}"))?;
     }
     if let Some(budget) = &p.retry_budget {
         percent("RetryBudget.Percent", budget.percent)?;
-        ensure(p.limits.as_ref().is_none_or(|l| l.max_retries.is_none()), || {
-            "RetryBudget cannot be set with Limits.MaxRetries".to_owned()
-        })?;
+        ensure(
+            p.limits.as_ref().is_none_or(|l| l.max_retries.is_none()),
+            || "RetryBudget cannot be set with Limits.MaxRetries",
+        )?;
     }
     let Some(warm_up) = &p.warm_up else { return Ok(()) };
-    ensure(warm_up.duration.0 != 0, || "WarmUp.Duration is required".to_owned())?;
+    ensure(warm_up.duration.0 != 0, || "WarmUp.Duration is required")?;
     duration("WarmUp.Duration", warm_up.duration)?;
     percent("WarmUp.MinPercent", warm_up.min_percent)?;
-    ensure(warm_up.aggression.is_none_or(|a| a.0 > 0), || {
-        "WarmUp.Aggression must be greater than 0".to_owned()
-    })?;
+    ensure(warm_up.aggression.is_none_or(|a| a.0 > 0), || "WarmUp.Aggression must be greater than 0")?;
     let balancer = p.load_balancer.as_ref().or(inherited).map_or("", |b| b.policy.as_str());
     ensure(matches!(balancer, "" | "round_robin" | "least_request"), || {
         format!("WarmUp needs the load balancer round_robin or least_request, not {}", quote(balancer))
@@ -58,12 +55,6 @@ pub(super) fn check(p: &DestinationPolicy, inherited: Option<&LoadBalancer>) -> 
 fn duration(key: &str, Span(ns): Span) -> Checked {
     ensure(ns == 0 || (1_000_000..=POLICY_DURATION_HOURS_MAX * 3600 * SECOND).contains(&ns), || {
         format!("{key} must be between 1ms and {POLICY_DURATION_HOURS_MAX}h")
-    })
-}
-
-fn percent(key: &str, value: Option<Decimal>) -> Checked {
-    ensure(value.is_none_or(|v| (0..=Decimal::HUNDRED.0).contains(&v.0)), || {
-        format!("{key} must be between 0 and 100")
     })
 }
 
@@ -86,9 +77,10 @@ fn limits(l: &PoolLimits) -> Checked {
 }
 
 fn outlier_detection(o: &OutlierDetection) -> Checked {
-    ensure(!o.disabled || *o == OutlierDetection { disabled: true, ..OutlierDetection::default() }, || {
-        "Disabled cannot be set with other fields".to_owned()
-    })?;
+    ensure(
+        !o.disabled || *o == OutlierDetection { disabled: true, ..OutlierDetection::default() },
+        || "Disabled cannot be set with other fields",
+    )?;
     duration("Interval", o.interval)?;
     duration("BaseEjectionTime", o.base_ejection_time)?;
     at_most("MaxEjectionPercent", o.max_ejection_percent.unwrap_or(0), 100)?;
@@ -105,9 +97,10 @@ fn keepalive(k: &TcpKeepalive) -> Checked {
 }
 
 pub(super) fn check_failover_mode(p: &FailoverPolicy) -> Checked {
-    ensure(matches!(p.mode.as_str(), "" | "sequential" | "order-by-locality"), || {
-        "Failover-policy mode must be one of '', 'sequential', or 'order-by-locality'".to_owned()
-    })
+    ensure(
+        matches!(p.mode.as_str(), "" | "sequential" | "order-by-locality"),
+        || "Failover-policy mode must be one of '', 'sequential', or 'order-by-locality'",
+    )
 }
 
 pub(super) fn check_regions(regions: &[Str]) -> Checked {
@@ -135,9 +128,10 @@ fn pattern(key: &str, text: &str) -> Checked {
 }
 
 pub(super) fn check_locality(p: &PrioritizeByLocality) -> Checked {
-    ensure(matches!(p.mode.as_str(), "" | "none" | "failover"), || {
-        "Mode must be one of '', 'none', or 'failover'".to_owned()
-    })?;
+    ensure(
+        matches!(p.mode.as_str(), "" | "none" | "failover"),
+        || "Mode must be one of '', 'none', or 'failover'",
+    )?;
     for (key, count) in [("Distribute", p.distribute.len()), ("RegionFailover", p.region_failover.len())] {
         ensure(count == 0 || p.mode != "none", || format!("{key} cannot be set with Mode 'none'"))?;
         bounded(key, count)?;
