@@ -16,8 +16,6 @@ use sha1::{Digest as _, Sha1};
 use std::net::SocketAddr;
 use types::record::AccessLogs;
 
-const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
-
 /// The access log of Envoy's admin interface; `None` if logs are disabled.
 pub fn admin_log(logs: &AccessLogs) -> Option<Json> {
     access_log::of_traffic(Some(logs)).map(|log| write::access_log::of_filter(&log))
@@ -88,11 +86,22 @@ fn socket(at: SocketAddr) -> Json {
 }
 
 fn http_options(protocol: &str) -> Json {
-    json!({ HTTP_OPTIONS: typed(HTTP_OPTIONS, json!({ "explicit_http_config": { protocol: {} } })) })
+    write::json::http_options(json!({ "explicit_http_config": { protocol: {} } }))
 }
 
 fn assignment(name: &str, address: Json) -> Json {
     json!({ "clusterName": name, "endpoints": [{ "lbEndpoints": [{ "endpoint": { "address": address } }] }] })
+}
+
+fn static_cluster(name: &str, connect_timeout: &str, protocol: &str, address: Json) -> Json {
+    json!({
+        "name": name,
+        "ignore_health_on_host_removal": false,
+        "connect_timeout": connect_timeout,
+        "type": "STATIC",
+        "typed_extension_protocol_options": http_options(protocol),
+        "loadAssignment": assignment(name, address),
+    })
 }
 
 impl Bootstrap<'_> {
@@ -194,14 +203,7 @@ impl Bootstrap<'_> {
             XdsAddress::Port(at) => socket(*at),
             XdsAddress::Socket(path) => json!({ "pipe": { "path": path } }),
         };
-        let mut out = json!({
-            "name": "local_agent",
-            "ignore_health_on_host_removal": false,
-            "connect_timeout": "1s",
-            "type": "STATIC",
-            "typed_extension_protocol_options": http_options("http2_protocol_options"),
-            "loadAssignment": assignment("local_agent", address),
-        });
+        let mut out = static_cluster("local_agent", "1s", "http2_protocol_options", address);
         if let Some(ca_pem) = &self.ca_pem {
             let trusted = json!({ "trusted_ca": { "inline_string": ca_pem.trim() } });
             let context = json!({ "common_tls_context": { "validation_context": trusted } });
@@ -226,16 +228,7 @@ impl Bootstrap<'_> {
         };
         let (prometheus, stats) = (address("envoy_prometheus_bind_addr")?, address("envoy_stats_bind_addr")?);
         let own = prometheus.is_some() && backend.is_none() || stats.is_some() || self.ready.is_some();
-        let cluster = |name: &str, at: SocketAddr| {
-            json!({
-                "name": name,
-                "ignore_health_on_host_removal": false,
-                "connect_timeout": "5s",
-                "type": "STATIC",
-                "typed_extension_protocol_options": http_options("http_protocol_options"),
-                "loadAssignment": assignment(name, socket(at)),
-            })
-        };
+        let cluster = |name: &str, at| static_cluster(name, "5s", "http_protocol_options", socket(at));
         if own {
             clusters.push(cluster("self_admin", self.admin));
         }
@@ -339,7 +332,7 @@ impl Bootstrap<'_> {
             return Ok(own);
         }
         let fixed = |name: &str, value: &str| json!({ "tag_name": name, "fixed_value": value });
-        let own = texts(self.config.get("envoy_stats_tags")).map(|tag| {
+        let own = stats_tags(&self.config).map(|tag| {
             let (name, value) = tag.split_once('=').unwrap_or((tag, "1"));
             fixed(name, value)
         });
@@ -363,20 +356,16 @@ impl Bootstrap<'_> {
 pub fn tag_version(config: &mut Map<String, Json>, version: &str) {
     const TAG: &str = "consul.source.version=";
     let settings = Settings::of(Some(config.clone().into()));
-    let mut tags: Vec<String> = texts(settings.get("envoy_stats_tags")).map(str::to_owned).collect();
+    let mut tags: Vec<String> = stats_tags(&settings).map(str::to_owned).collect();
     if !version.is_empty() && !tags.iter().any(|tag| tag.starts_with(TAG)) {
         tags.push(format!("{TAG}{version}"));
         overlay(config, Map::from_iter([("envoy_stats_tags".to_owned(), tags.into())]));
     }
 }
 
-/// Iterates over a list of strings. Also accepts a bare string, because configuration files unwrap single-element lists.
-fn texts(list: Option<&Json>) -> impl Iterator<Item = &str> {
-    let list = match list {
-        Some(Json::Array(list)) => list.as_slice(),
-        one => one.map_or(&[][..], std::slice::from_ref),
-    };
-    list.iter().filter_map(Json::as_str)
+/// The tags that the user configured. A single tag needs no list.
+fn stats_tags(config: &Settings) -> impl Iterator<Item = &str> {
+    config.list("envoy_stats_tags").iter().filter_map(Json::as_str)
 }
 
 /// A listener with one route, and 404 for everything else.
@@ -484,7 +473,7 @@ const DEPRECATED_TAGS: [(&str, &str); 9] = [
 
 #[cfg(test)]
 mod tests {
-    use super::{expand, tag_version, texts};
+    use super::{Settings, expand, stats_tags, tag_version};
     use serde_json::json;
 
     #[test]
@@ -501,10 +490,13 @@ mod tests {
 
     #[test]
     fn one_tag_needs_no_list() {
-        let read = |value| texts(Some(&value)).map(str::to_owned).collect::<Vec<_>>();
+        let read = |value: serde_json::Value| {
+            let config = Settings::of(Some(json!({ "envoy_stats_tags": value })));
+            stats_tags(&config).map(str::to_owned).collect::<Vec<_>>()
+        };
         assert_eq!(read(json!("team=a")), ["team=a"]);
         assert_eq!(read(json!(["team=a", "b"])), ["team=a", "b"]);
-        assert_eq!(texts(None).next(), None);
+        assert_eq!(stats_tags(&Settings::of(None)).next(), None);
     }
 
     #[test]

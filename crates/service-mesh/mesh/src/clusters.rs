@@ -29,8 +29,8 @@ use service_config::{
 };
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use types::{
-    PeerName, ServiceName, Str, Tenancy,
-    entry::{EntryKind, LoadBalancer},
+    PeerName, Str, Tenancy,
+    entry::EntryKind,
     query::{Query, QueryResult, ServiceLookup},
     record::{AccessLogs, CheckServiceNode, Locality, ServiceKind, ServiceProxy},
 };
@@ -52,7 +52,6 @@ pub(crate) struct PeerCluster<'a> {
     /// The mesh gateway mode. Only `local` has an effect, since the imported instances are already the peer's gateways.
     pub(crate) mesh_gateway: &'a str,
     pub(crate) connect_timeout_ns: i64,
-    pub(crate) balancer: Option<&'a LoadBalancer>,
 }
 
 /// Compiles a service's discovery chain for `datacenter`. Returns `None` until its entries are loaded.
@@ -63,8 +62,7 @@ pub(crate) fn chain(
     datacenter: &str,
     overrides: &Overrides,
 ) -> Option<Result<Chain, String>> {
-    let query = Query::Chain { tenancy: owner.clone(), service: ServiceName::from(service.clone()) };
-    let answer = inputs.read(query)?;
+    let answer = inputs.chain_parts(owner, service)?;
     let QueryResult::Chain(parts) = &*answer else { return None };
     let request = Request { service, datacenter, trust_domain: &parts.trust_domain, overrides };
     Some(
@@ -234,10 +232,7 @@ impl Clusters<'_> {
     ) {
         let defaults = self.inputs.shared(self.tenancy, EntryKind::ProxyDefaults);
         let policy = effective_policy(defaults.as_deref().and_then(proxy_defaults), None, "");
-        let mut plan = plan::or_balancer(
-            plan::of_policy(cluster.name, &policy, cluster.protocol, settings),
-            cluster.balancer,
-        );
+        let mut plan = plan::of_policy(cluster.name, &policy, cluster.protocol, settings);
         if plan.connect_timeout.is_none() || settings.number("connect_timeout_ms").is_some_and(|ms| ms > 0) {
             plan.connect_timeout = Some(nanos(cluster.connect_timeout_ns));
         }

@@ -3,7 +3,8 @@
 use crate::{
     built_in,
     gateway::{api_gateway, ingress, mesh_gateway, terminating},
-    input::{AgentContext, Input, InputSource, Inputs, Proxy, ProxyKind},
+    input::{AgentContext, Input, InputSource, Inputs, Proxy, ProxyKind, entry_rows},
+    planning::Planning,
     resources::Resources,
     sidecar::sidecar,
     tracing::Traced,
@@ -40,23 +41,20 @@ pub fn configure(agent: &AgentContext, proxy: &Proxy, source: &dyn InputSource) 
             Some(service_config::merge::configured_by(&registered).unwrap_or(&registered.service).into());
         let defaults = inputs.shared(&proxy.tenancy, EntryKind::ProxyDefaults);
         let traced = defaults.as_ref().and_then(|found| Traced::new(agent, found, &registered, proxy));
-        let (registered, tracing) = (&*registered, traced.as_ref());
+        let registered = &*registered;
+        let planning = Planning {
+            agent,
+            inputs: &inputs,
+            service: registered,
+            requester: proxy,
+            traced: traced.as_ref(),
+        };
         match (&registered.kind, &registered.proxy) {
-            (ServiceKind::ConnectProxy, Some(settings)) => {
-                out.resources = sidecar(agent, &inputs, registered, settings, proxy, tracing);
-            }
-            (ServiceKind::IngressGateway, _) => {
-                out.resources = ingress(agent, &inputs, registered, proxy, tracing);
-            }
-            (ServiceKind::TerminatingGateway, _) => {
-                out.resources = terminating(agent, &inputs, registered, proxy, tracing);
-            }
-            (ServiceKind::ApiGateway, _) => {
-                out.resources = api_gateway(agent, &inputs, registered, proxy, tracing);
-            }
-            (ServiceKind::MeshGateway, _) => {
-                out.resources = mesh_gateway(agent, &inputs, registered, proxy, tracing);
-            }
+            (ServiceKind::ConnectProxy, Some(settings)) => out.resources = sidecar(planning, settings),
+            (ServiceKind::IngressGateway, _) => out.resources = ingress(planning),
+            (ServiceKind::TerminatingGateway, _) => out.resources = terminating(planning),
+            (ServiceKind::ApiGateway, _) => out.resources = api_gateway(planning),
+            (ServiceKind::MeshGateway, _) => out.resources = mesh_gateway(planning),
             (kind, _) => {
                 let kind = if kind.as_str().is_empty() { "an ordinary service" } else { kind.as_str() };
                 out.config_error =
@@ -84,11 +82,7 @@ fn registered(inputs: &Inputs<'_>, proxy: &Proxy) -> Option<Arc<NodeService>> {
             .map(|kind| inputs.shared(&proxy.tenancy, kind));
         let [proxy_defaults, service_defaults] = entries;
         let (proxy_defaults, service_defaults) = (proxy_defaults?, service_defaults?);
-        let rows = [&*proxy_defaults, &*service_defaults].into_iter().flat_map(|result| match result {
-            QueryResult::ConfigEntries(rows) => rows.clone(),
-            _ => Vec::new(),
-        });
-        let rows: Vec<_> = rows.collect();
+        let rows = [entry_rows(&proxy_defaults), entry_rows(&service_defaults)].concat();
         let merged =
             service_config::merge::merged(&service_config::View::new(&rows, &proxy.tenancy), registration);
         return Some(merged.map_or_else(|| registration.clone(), Arc::new));

@@ -15,9 +15,8 @@ use entries::intentions;
 use proxy_plan::{Filter, ForwardedFor, Http};
 use std::sync::Arc;
 use types::{
-    Str, Tenancy,
+    Tenancy,
     entry::{ConfigEntry, Mesh},
-    query::{IntentionsAbout, Query, QueryResult},
 };
 
 /// The access control of one filter chain.
@@ -28,15 +27,6 @@ pub(crate) struct Guard {
     pub(crate) trusted_hops: u32,
     /// How the rules identify callers.
     via: Via,
-}
-
-pub(crate) fn intentions_for(
-    inputs: &Inputs<'_>,
-    tenancy: &Tenancy,
-    service: &str,
-) -> Option<Arc<QueryResult>> {
-    let about = IntentionsAbout::Destination;
-    inputs.read(Query::Intentions { tenancy: tenancy.clone(), about, names: vec![Str::new(service)] })
 }
 
 impl Guard {

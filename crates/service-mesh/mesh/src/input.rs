@@ -5,8 +5,8 @@ use std::{cell::RefCell, collections::HashSet, net::IpAddr, num::NonZeroU32, syn
 use types::{
     DatacenterName, NodeName, PeerName, ServiceName, Str, Tenancy,
     ca::ServiceLeaf,
-    entry::{EntryBody, EntryKind, Mesh, ProxyDefaults},
-    query::{Query, QueryResult, ServiceLookup},
+    entry::{ConfigEntry, EntryBody, EntryKind, Mesh, ProxyDefaults},
+    query::{IntentionsAbout, Query, QueryResult, ServiceLookup},
     record::{ExposePath, Locality, NodeService, ServiceKind},
 };
 
@@ -227,6 +227,25 @@ impl<'a> Inputs<'a> {
         self.read(Query::ConfigEntries { tenancy: tenancy.clone(), kind: Some(kind) })
     }
 
+    pub(crate) fn entry(&self, tenancy: &Tenancy, kind: EntryKind, name: &Str) -> Option<Arc<QueryResult>> {
+        self.read(Query::ConfigEntry { tenancy: tenancy.clone(), kind, name: name.clone() })
+    }
+
+    /// Reads the config entries and addresses from which the discovery chain of `service` is compiled.
+    pub(crate) fn chain_parts(&self, tenancy: &Tenancy, service: &str) -> Option<Arc<QueryResult>> {
+        self.read(Query::Chain { tenancy: tenancy.clone(), service: ServiceName::new(service) })
+    }
+
+    /// Reads the intentions that have `service` as their source or destination.
+    pub(crate) fn intentions(
+        &self,
+        tenancy: &Tenancy,
+        about: IntentionsAbout,
+        service: &str,
+    ) -> Option<Arc<QueryResult>> {
+        self.read(Query::Intentions { tenancy: tenancy.clone(), about, names: vec![Str::new(service)] })
+    }
+
     /// The config entries of `kind` in the tenancy's namespace, followed by the partition-wide entries of that kind.
     pub(crate) fn shared(&self, tenancy: &Tenancy, kind: EntryKind) -> Option<Arc<QueryResult>> {
         let (own, partition) = (self.entries(tenancy, kind), tenancy.node_scope());
@@ -301,33 +320,31 @@ pub(crate) fn entry_body(result: &QueryResult) -> Option<&EntryBody> {
     }
 }
 
+/// Returns the config entries of a list query's result.
+pub(crate) fn entry_rows(result: &QueryResult) -> &[Arc<ConfigEntry>] {
+    if let QueryResult::ConfigEntries(rows) = result { rows } else { &[] }
+}
+
 /// The names and bodies of the config entries in `result` that `of` selects.
 pub(crate) fn bodies<'a, T>(
     result: &'a QueryResult,
     of: impl Fn(&'a EntryBody) -> Option<T>,
 ) -> Vec<(&'a Str, T)> {
-    match result {
-        QueryResult::ConfigEntries(rows) => {
-            rows.iter().filter_map(|entry| Some((&entry.name, of(&entry.body)?))).collect()
-        }
-        _ => Vec::new(),
-    }
+    entry_rows(result).iter().filter_map(|entry| Some((&entry.name, of(&entry.body)?))).collect()
 }
 
 /// The first `proxy-defaults` entry, if there is one.
 pub(crate) fn proxy_defaults(result: &QueryResult) -> Option<&ProxyDefaults> {
-    let found = bodies(result, |body| match body {
+    entry_rows(result).iter().find_map(|entry| match &entry.body {
         EntryBody::ProxyDefaults(body) => Some(&**body),
         _ => None,
-    });
-    found.first().map(|(_, defaults)| *defaults)
+    })
 }
 
 /// The `mesh` configuration entry, if there is one.
 pub(crate) fn mesh(result: &QueryResult) -> Option<&Mesh> {
-    let found = bodies(result, |body| match body {
+    entry_rows(result).iter().find_map(|entry| match &entry.body {
         EntryBody::Mesh(body) => Some(&**body),
         _ => None,
-    });
-    found.first().map(|(_, mesh)| *mesh)
+    })
 }

@@ -33,6 +33,7 @@ mod peer_upstreams;
 mod peers;
 mod plan;
 mod plan_session;
+mod planning;
 mod pool;
 pub mod redirect;
 mod resources;

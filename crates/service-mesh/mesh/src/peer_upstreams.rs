@@ -14,8 +14,8 @@ use proxy_plan::Handler;
 use service_config::{View, chain::CONNECT_TIMEOUT_NS, merge::merged};
 use std::net::IpAddr;
 use types::{
-    ServiceName, Str,
-    query::{Query, QueryResult},
+    Str,
+    query::QueryResult,
     record::{NodeService, ServiceKind, ServiceProxy, Upstream},
 };
 
@@ -44,7 +44,6 @@ impl Upstreams<'_> {
             protocol,
             mesh_gateway: &upstream.mesh_gateway.mode,
             connect_timeout_ns: timeout_ms.map_or(CONNECT_TIMEOUT_NS, |ms| ms.saturating_mul(1_000_000)),
-            balancer: None,
         };
         self.clusters.add_peer(out, &cluster, import.as_ref(), &settings);
         let stat_prefix = format!("upstream_peered.{host}").replace(':', "_");
@@ -93,8 +92,7 @@ impl Upstreams<'_> {
     /// Applies the upstream defaults and overrides of the proxy's service.
     fn with_central_settings(&self, proxy: &ServiceProxy, upstreams: Vec<Upstream>) -> Option<Vec<Upstream>> {
         let (tenancy, name) = (self.clusters.tenancy, &proxy.destination_service_name);
-        let query = Query::Chain { tenancy: tenancy.clone(), service: ServiceName::from(name.clone()) };
-        let found = self.clusters.inputs.read(query)?;
+        let found = self.clusters.inputs.chain_parts(tenancy, name)?;
         let QueryResult::Chain(parts) = &*found else { return None };
         let every = proxy.upstreams.iter().find(|u| u.destination_name == "*");
         let proxy = ServiceProxy {

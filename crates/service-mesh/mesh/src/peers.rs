@@ -6,7 +6,7 @@ use crate::input::Inputs;
 use service_config::{View, is_http};
 use std::sync::Arc;
 use types::{
-    ServiceName, Str, Tenancy,
+    Str, Tenancy,
     entry::ServiceRef,
     peering::{ImportedService, PeeringQuery, PeeringRows, TrustBundle},
     query::{Query, QueryResult},
@@ -171,7 +171,7 @@ impl Consumers {
             return Self::default();
         }
         // Use the centrally configured protocol, as the gateway does, even if the proxy's own configuration overrides it.
-        let chain = inputs.read(Query::Chain { tenancy: owner.clone(), service: ServiceName::new(service) });
+        let chain = inputs.chain_parts(owner, service);
         let Some(QueryResult::Chain(parts)) = chain.as_deref() else { return Self::default() };
         match is_http(View::new(&parts.entries, owner).protocol(service)) {
             true => Self { direct: Vec::new(), forwarded: peers },

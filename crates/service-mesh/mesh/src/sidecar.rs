@@ -9,14 +9,13 @@ pub(crate) mod rate_limits;
 use crate::{
     clusters::Clusters,
     expose,
-    guard::intentions_for,
-    input::{AgentContext, Inputs, Proxy, ProxyKind, mesh},
+    input::{ProxyKind, mesh},
     kind::Kind,
     peers::Consumers,
+    planning::Planning,
     resources::Resources,
     settings::Settings,
     tls::Identity,
-    tracing::Traced,
     upstream::Upstreams,
 };
 use entries::proxy::EscapeHatch;
@@ -24,32 +23,24 @@ use listener::Public;
 use service_config::View;
 use std::sync::Arc;
 use types::{
-    ServiceName, Str,
     entry::EntryKind,
-    query::{Query, QueryResult},
-    record::{NodeService, ServiceProxy},
+    query::{IntentionsAbout, Query, QueryResult},
+    record::ServiceProxy,
     validate::Violation,
 };
 
 /// Builds a sidecar's resources. Returns `None` until all required inputs are available.
-pub(crate) fn sidecar(
-    agent: &AgentContext,
-    inputs: &Inputs<'_>,
-    service: &NodeService,
-    proxy: &ServiceProxy,
-    requester: &Proxy,
-    traced: Option<&Traced>,
-) -> Option<Resources> {
+pub(crate) fn sidecar(planning: Planning<'_>, proxy: &ServiceProxy) -> Option<Resources> {
+    let Planning { agent, inputs, service, requester, traced } = planning;
     let tenancy = &service.tenancy;
     let name = proxy.destination_service_name.as_str();
     // Request all inputs before checking any, so that they load concurrently.
     let (roots, leaf) = (inputs.read(Query::CaRoots), inputs.leaf(tenancy, name));
-    let found = intentions_for(inputs, tenancy, name);
+    let found = inputs.intentions(tenancy, IntentionsAbout::Destination, name);
     let consumers = Consumers::read(inputs, tenancy, name);
     let mesh_config = inputs.shared(tenancy, EntryKind::Mesh);
     // This query needs `service:read`, which is implied by the `service:write` that the leaf needs.
-    let own =
-        inputs.read(Query::Chain { tenancy: tenancy.clone(), service: ServiceName::from(Str::new(name)) });
+    let own = inputs.chain_parts(tenancy, name);
     let with_checks = proxy.expose.checks && !proxy.destination_service_id.is_empty();
     let checks = with_checks.then(|| inputs.checks(tenancy, &requester.node, &proxy.destination_service_id));
     let (roots, leaf, found, mesh_config, own) = (roots?, leaf?, found?, mesh_config?, own?);

@@ -25,9 +25,9 @@ use proxy_plan::{
 use service_config::chain::{Chain, Overrides};
 use std::{collections::BTreeSet, net::IpAddr};
 use types::{
-    ServiceName, Str, Tenancy,
+    Str, Tenancy,
     names::fold,
-    query::{IntentionsAbout, Query, QueryResult, VirtualAddresses},
+    query::{IntentionsAbout, QueryResult, VirtualAddresses},
     record::ServiceProxy,
 };
 
@@ -56,9 +56,7 @@ impl Upstreams<'_> {
     ) {
         let (inputs, tenancy) = (self.clusters.inputs, self.clusters.tenancy);
         let own = &proxy.destination_service_name;
-        let about = IntentionsAbout::Source;
-        let found =
-            inputs.read(Query::Intentions { tenancy: tenancy.clone(), about, names: vec![own.clone()] });
+        let found = inputs.intentions(tenancy, IntentionsAbout::Source, own);
         let intentions = match found.as_deref() {
             Some(QueryResult::ConfigEntries(found)) => Some(Intentions::new(found)),
             _ => None,
@@ -86,12 +84,11 @@ impl Upstreams<'_> {
         let near = names.iter().map(|name| (tenancy, name));
         let far = intentions.allowed_elsewhere(inputs, source);
         for (of, name) in near.chain(far.iter().map(|(of, name)| (of, name))) {
-            let query = Query::Chain { tenancy: of.clone(), service: ServiceName::from(name.clone()) };
             // Two kinds of service get no virtual IP chain: explicit upstreams and, outside Kubernetes, the proxy's own service. Their
             // instances can still be dialed by IP.
             let is_own = of == tenancy && fold(name) == fold(own);
             if explicit(of, name)
-                || is_own && !inputs.read(query.clone()).as_deref().is_some_and(has_cluster_ip)
+                || is_own && !inputs.chain_parts(of, name).as_deref().is_some_and(has_cluster_ip)
             {
                 // Most services never dial their own instances, so watch the own service's instances only with `DialedDirectly`.
                 if let Some(Ok(chain)) = self.clusters.chain(of, name, &Str::default(), &overrides)
@@ -104,7 +101,7 @@ impl Upstreams<'_> {
                 }
                 continue;
             }
-            let Some(answer) = inputs.read(query) else { continue };
+            let Some(answer) = inputs.chain_parts(of, name) else { continue };
             let QueryResult::Chain(parts) = &*answer else { continue };
             let Some(addresses) = &parts.addresses else { continue };
             let own_addresses = virtual_addresses(addresses);

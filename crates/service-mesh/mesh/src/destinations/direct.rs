@@ -18,9 +18,9 @@ use proxy_plan::{Action, Forward, Route, VirtualHost, defaults::CONNECT_TIMEOUT}
 use service_config::{View, chain::effective_policy};
 use std::time::Duration;
 use types::{
-    ServiceName, Str,
+    Str,
     entry::{Destination, DestinationPolicy},
-    query::{IntentionsAbout, Query, QueryResult},
+    query::{IntentionsAbout, QueryResult},
 };
 
 impl Upstreams<'_> {
@@ -28,12 +28,7 @@ impl Upstreams<'_> {
     /// because neither can be enforced here.
     pub(super) fn may_dial(&self, own: &str, destination: &str) -> bool {
         let tenancy = self.clusters.tenancy;
-        let query = Query::Intentions {
-            tenancy: tenancy.clone(),
-            about: IntentionsAbout::Source,
-            names: vec![Str::new(own)],
-        };
-        let found = self.clusters.inputs.read(query);
+        let found = self.clusters.inputs.intentions(tenancy, IntentionsAbout::Source, own);
         let Some(QueryResult::ConfigEntries(found)) = found.as_deref() else { return false };
         let all = intentions::all(found);
         let first = all.iter().find(|i| i.is_to(tenancy, destination) && i.is_from(tenancy, own));
@@ -43,8 +38,7 @@ impl Upstreams<'_> {
     /// The traffic policy of an external destination; empty until its config entries have been fetched.
     pub(super) fn policy(&self, service: &Str) -> DestinationPolicy {
         let tenancy = self.clusters.tenancy;
-        let query = Query::Chain { tenancy: tenancy.clone(), service: ServiceName::from(service.clone()) };
-        let found = self.clusters.inputs.read(query);
+        let found = self.clusters.inputs.chain_parts(tenancy, service);
         let Some(QueryResult::Chain(parts)) = found.as_deref() else { return DestinationPolicy::default() };
         let view = View::new(&parts.entries, tenancy);
         effective_policy(view.proxy_defaults(), view.resolver(service), "")

@@ -7,7 +7,10 @@ use crate::{
     settings::Settings,
     write::{
         http::http_filter,
-        json::{field, filter, http_options, managers, seconds, socket, some, static_cluster, typed},
+        json::{
+            field, filter, http_options, managers, network_filters, seconds, socket, some, static_cluster,
+            typed,
+        },
     },
 };
 use entries::proxy::{headers, route_policy::read_fault_extension};
@@ -43,7 +46,7 @@ pub(super) struct Filter {
     pub(super) insert_at: InsertPosition,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct InsertPosition {
     location: String,
     /// The name of the filter to insert before or after. Empty means the chain's last filter.
@@ -90,12 +93,7 @@ impl Filter {
     /// Builds a fault injection filter, inserted just before the router.
     pub(super) fn of_fault(side: Side, fault: proxy_plan::Fault) -> Self {
         let http = http_filter(&proxy_plan::Filter::Fault(fault)).pop();
-        Self {
-            side,
-            http,
-            network: None,
-            insert_at: InsertPosition { location: String::new(), name: String::new() },
-        }
+        Self { side, http, network: None, insert_at: InsertPosition::default() }
     }
 
     /// Inserts the filter into a listener, and returns whether any chain received it.
@@ -110,11 +108,8 @@ impl Filter {
             }
         }
         if let Some(network) = self.network.as_ref().filter(|_| !changed) {
-            let chains = field(listener, "filter_chains", "filterChains").and_then(Json::as_array_mut);
-            for chain in chains.into_iter().flatten() {
-                if let Some(Json::Array(filters)) = chain.get_mut("filters")
-                    && filters.iter().any(|f| f["name"] == TCP_PROXY)
-                {
+            for filters in network_filters(listener) {
+                if filters.iter().any(|f| f["name"] == TCP_PROXY) {
                     self.insert_at.insert(filters, network, TCP_PROXY)?;
                     changed = true;
                 }
@@ -126,10 +121,8 @@ impl Filter {
 
 /// Adds an access log to each terminal network filter of a listener.
 pub(super) fn add_log(listener: &mut Json, log: &Json) -> bool {
-    let chains = field(listener, "filter_chains", "filterChains").and_then(Json::as_array_mut);
-    let filters = chains.into_iter().flatten().filter_map(|c| c.get_mut("filters")?.as_array_mut()).flatten();
     let mut changed = false;
-    for filter in filters {
+    for filter in network_filters(listener).flatten() {
         let Some(Json::Object(settings)) = field(filter, "typed_config", "typedConfig") else { continue };
         let kind = settings.get("@type").and_then(Json::as_str).unwrap_or_default();
         if kind.ends_with(".HttpConnectionManager") || kind.ends_with(".TcpProxy") {

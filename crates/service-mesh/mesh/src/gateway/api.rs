@@ -18,13 +18,13 @@ use crate::{
     bind_host::BindHost,
     clusters::Clusters,
     http::{self, alpn},
-    input::{AgentContext, Inputs, Proxy, entry_body, mesh},
+    input::{entry_body, mesh},
     kind::Kind,
+    planning::Planning,
     resources::Resources,
     routes,
     settings::Settings,
     tls::{self, Identity},
-    tracing::Traced,
     upstream::named,
 };
 use connect_ca::CertFacts;
@@ -40,20 +40,15 @@ use types::{
     entry::{ApiGateway, ApiGatewayListener, ConfigEntry, EntryBody, EntryKind, Mesh, ResourceReference},
     names::fold,
     query::{Query, QueryResult},
-    record::{AccessLogs, NodeService},
+    record::AccessLogs,
 };
 
 /// Builds an API gateway's resources. Returns `None` until all required inputs are available.
-pub(crate) fn api_gateway(
-    agent: &AgentContext,
-    inputs: &Inputs<'_>,
-    service: &NodeService,
-    requester: &Proxy,
-    traced: Option<&Traced>,
-) -> Option<Resources> {
+pub(crate) fn api_gateway(planning: Planning<'_>) -> Option<Resources> {
+    let Planning { agent, inputs, service, requester, traced } = planning;
     let tenancy = &service.tenancy;
-    let (name, kind) = (&service.service.0, EntryKind::ApiGateway);
-    let entry = inputs.read(Query::ConfigEntry { tenancy: tenancy.clone(), kind, name: name.clone() });
+    let name = &service.service.0;
+    let entry = inputs.entry(tenancy, EntryKind::ApiGateway, name);
     let (roots, mesh_config, leaf) =
         (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh), inputs.leaf(tenancy, name));
     let referenced = Referenced::read(inputs, tenancy, name);

@@ -6,14 +6,14 @@ use crate::{
     clusters::{self, Clusters},
     headers,
     http::{self, alpn, sees_requests},
-    input::{AgentContext, Inputs, Proxy, entry_body, mesh},
+    input::{AgentContext, entry_body, mesh},
     kind::Kind,
     paths,
+    planning::Planning,
     resources::Resources,
     routes::{self, Caller},
     settings::Settings,
     tls::{self, Identity},
-    tracing::Traced,
 };
 use entries::proxy::ingress::{
     certificate_hosts, listener_sds, service_sds, uses_mesh_certificate, without_port,
@@ -30,21 +30,15 @@ use types::{
     },
     names::fold,
     query::{GatewayService, Query, QueryResult},
-    record::{AccessLogs, NodeService},
+    record::AccessLogs,
 };
 
 /// Builds an ingress gateway's resources. Returns `None` until all required inputs are available.
-pub(crate) fn ingress(
-    agent: &AgentContext,
-    inputs: &Inputs<'_>,
-    service: &NodeService,
-    requester: &Proxy,
-    traced: Option<&Traced>,
-) -> Option<Resources> {
+pub(crate) fn ingress(planning: Planning<'_>) -> Option<Resources> {
+    let Planning { agent, inputs, service, requester, traced } = planning;
     let tenancy = &service.tenancy;
     let (name, none) = (service.service.0.clone(), IngressGateway::default());
-    let kind = EntryKind::IngressGateway;
-    let entry = inputs.read(Query::ConfigEntry { tenancy: tenancy.clone(), kind, name: name.clone() })?;
+    let entry = inputs.entry(tenancy, EntryKind::IngressGateway, &name)?;
     let body = match entry_body(&entry) {
         Some(EntryBody::IngressGateway(body)) => &**body,
         _ => &none,

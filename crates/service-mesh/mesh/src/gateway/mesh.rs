@@ -7,13 +7,13 @@ use super::{Dialing, add_by_server_name, binds};
 use crate::{
     endpoints::{self, AddressScope, Endpoint},
     http::{self, tcp_proxy},
-    input::{AgentContext, Inputs, Proxy, ProxyKind, bodies, entry_body, health, mesh, proxy_defaults},
+    input::{AgentContext, Inputs, ProxyKind, bodies, entry_body, health, mesh, proxy_defaults},
     peers,
     plan::clusters::{self as plan, count, locality::Preference},
+    planning::Planning,
     resources::{Resources, Style},
     settings::Settings,
     sidecar::named_ports,
-    tracing::Traced,
 };
 use exports::Exports;
 use proxy_plan::{Chain, Cluster, Keepalive};
@@ -36,23 +36,14 @@ use types::{
 const FEDERATION: &str = "consul-wan-federation";
 
 /// Builds a mesh gateway's resources. Returns `None` until all required inputs are available.
-pub(crate) fn mesh_gateway(
-    agent: &AgentContext,
-    inputs: &Inputs<'_>,
-    service: &NodeService,
-    requester: &Proxy,
-    traced: Option<&Traced>,
-) -> Option<Resources> {
+pub(crate) fn mesh_gateway(planning: Planning<'_>) -> Option<Resources> {
+    let Planning { agent, inputs, service, requester, traced } = planning;
     let tenancy = &service.tenancy;
-    let exposes = service.meta.as_ref().and_then(|m| m.get(FEDERATION)).is_some_and(|v| v == "1");
+    let exposes = exposes_servers(service);
     let (roots, states) = (inputs.read(Query::CaRoots), inputs.read(Query::MeshGateways));
     let partition = Str::new(tenancy.partition());
     let namespaces = inputs.read(Query::Namespaces { partition: partition.clone(), name: None });
-    let own = inputs.read(Query::ConfigEntry {
-        tenancy: tenancy.clone(),
-        kind: EntryKind::ServiceDefaults,
-        name: service.service.0.clone(),
-    });
+    let own = inputs.entry(tenancy, EntryKind::ServiceDefaults, &service.service.0);
     let servers = exposes.then(|| inputs.read(health(tenancy, SERVER_SERVICE, ServiceLookup::Plain)));
     let scope = tenancy.node_scope();
     let (peers, mesh_entry) = (peers::all(inputs, &partition), inputs.entries(&scope, EntryKind::Mesh));
@@ -122,6 +113,10 @@ pub(crate) fn mesh_gateway(
         add_by_server_name(&mut out, &bind, chains, &stat_prefix, gateway.logs, traced);
     }
     Some(out)
+}
+
+fn exposes_servers(gateway: &NodeService) -> bool {
+    gateway.meta.as_ref().and_then(|m| m.get(FEDERATION)).is_some_and(|v| v == "1")
 }
 
 /// Returns the limits for all of the gateway's clusters, from the gateway's own service-defaults.
@@ -220,10 +215,8 @@ impl Gateway<'_> {
                 continue;
             }
             // Prefer gateways that advertise server routing. This is not required, because older gateways may lack the metadata.
-            let exposes_servers = |row: &types::record::CheckServiceNode| {
-                row.service.meta.as_ref().and_then(|m| m.get(FEDERATION)).is_some_and(|v| v == "1")
-            };
-            let preferred: Vec<_> = rows.iter().filter(|row| exposes_servers(row)).cloned().collect();
+            let preferred: Vec<_> =
+                rows.iter().filter(|row| exposes_servers(&row.service)).cloned().collect();
             let preferred = if preferred.is_empty() { rows } else { preferred };
             let servers = format!("server.{datacenter}.{}", self.domain());
             self.add(out, &servers, endpoints::of_rows(&preferred, AddressScope::Wan, false), true);

@@ -5,9 +5,9 @@ use crate::{
     destinations,
     endpoints::{self, AddressScope, Endpoint},
     function::Function,
-    guard::{Callers, Chain, Guard, intentions_for},
+    guard::{Callers, Chain, Guard},
     http::{self, alpn, sees_requests, tcp_proxy},
-    input::{AgentContext, Inputs, Proxy, health, mesh},
+    input::{AgentContext, Inputs, health, mesh},
     kind::Kind,
     peers::Consumers,
     plan::{
@@ -15,12 +15,12 @@ use crate::{
         positive_nanos,
         routes::{catch_all, hash_policy, to_cluster},
     },
+    planning::Planning,
     resources::{Resources, Style},
     routes::{self, Callee},
     settings::Settings,
     sidecar::rate_limits::RateLimiter,
     tls::{self, Identity},
-    tracing::Traced,
     upstream::named,
 };
 use proxy_plan::{
@@ -34,22 +34,17 @@ use service_config::{
 };
 use std::collections::BTreeMap;
 use types::{
-    ServiceName, Str, Tenancy,
+    Str, Tenancy,
     ca::CaRoots,
     entry::{Destination, DestinationPolicy, EntryKind, Mesh, ProxyDefaults, ServiceResolver, Subset},
     names::fold,
-    query::{GatewayService, Query, QueryResult, ServiceLookup},
+    query::{GatewayService, IntentionsAbout, Query, QueryResult, ServiceLookup},
     record::{AccessLogs, NodeService},
 };
 
 /// Builds a terminating gateway's resources. Returns `None` until all required inputs are available.
-pub(crate) fn terminating(
-    agent: &AgentContext,
-    inputs: &Inputs<'_>,
-    service: &NodeService,
-    requester: &Proxy,
-    traced: Option<&Traced>,
-) -> Option<Resources> {
+pub(crate) fn terminating(planning: Planning<'_>) -> Option<Resources> {
+    let Planning { agent, inputs, service, requester, traced } = planning;
     let tenancy = &service.tenancy;
     let (roots, mesh_config) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
     let linked =
@@ -136,10 +131,9 @@ impl Gateway<'_> {
     /// Adds a service and its subsets. Returns `None` until its inputs are loaded.
     fn add_service(&self, out: &mut Resources, row: &GatewayService, chains: &mut Chains) -> Option<()> {
         let tenancy = &row.service.owner(&self.service.tenancy);
-        let service = ServiceName::from(row.service.name.clone());
-        let (leaf, found) =
-            (self.inputs.leaf(tenancy, &row.service), intentions_for(self.inputs, tenancy, &row.service));
-        let parts = self.inputs.read(Query::Chain { tenancy: tenancy.clone(), service: service.clone() });
+        let leaf = self.inputs.leaf(tenancy, &row.service);
+        let found = self.inputs.intentions(tenancy, IntentionsAbout::Destination, &row.service);
+        let parts = self.inputs.chain_parts(tenancy, &row.service.name);
         let consumers = Consumers::read(self.inputs, tenancy, &row.service);
         let (leaf, found, parts) = (leaf?, found?, parts?);
         let QueryResult::ConfigEntries(intentions) = &*found else { return None };
@@ -194,7 +188,7 @@ impl Gateway<'_> {
                 continue;
             }
             let policy = effective_policy(origin.defaults, resolver, &subset);
-            self.add_cluster(out, &origin, &service, &sni, &which, &policy);
+            self.add_cluster(out, &origin, &sni, &which, &policy);
             chains.insert(fold(&sni), self.chain(out, &origin, &sni, &policy));
         }
         let subset = resolver.map_or("", |resolver| &resolver.default_subset);
@@ -276,7 +270,6 @@ impl Gateway<'_> {
         &self,
         out: &mut Resources,
         origin: &Origin<'_>,
-        service: &ServiceName,
         name: &Str,
         which: &Subset,
         policy: &DestinationPolicy,
@@ -284,7 +277,7 @@ impl Gateway<'_> {
         if let Some(function) = origin.function {
             return out.add_cluster(function.cluster(name, CONNECT_TIMEOUT), Style::Plain);
         }
-        let query = health(origin.tenancy, &service.0, ServiceLookup::Plain);
+        let query = health(origin.tenancy, &origin.row.service.name, ServiceLookup::Plain);
         let found = self.inputs.read_in(None, query, &which.filter);
         let found = match found.as_deref() {
             Some(QueryResult::ServiceHealth(rows)) => {

@@ -3,10 +3,10 @@
 use crate::input::{Inputs, Proxy, health};
 use service_config::View;
 use types::{
-    ServiceName, Str, Tenancy,
+    Str, Tenancy,
     entry::RouteCaller,
     names::fold,
-    query::{Query, QueryResult, ServiceLookup},
+    query::{QueryResult, ServiceLookup},
     record::{NodeService, ServiceKind},
 };
 
@@ -42,8 +42,8 @@ impl Caller<'_> {
 
     /// Whether the calling instance is in the service-resolver `subset`, ignoring health; `None` if there is no such subset.
     fn is_in(&self, service: &Str, lookup: ServiceLookup, subset: &Str) -> Option<bool> {
-        let (tenancy, name) = (&self.instance.tenancy, ServiceName::from(service.clone()));
-        let chain = self.inputs.read(Query::Chain { tenancy: tenancy.clone(), service: name })?;
+        let tenancy = &self.instance.tenancy;
+        let chain = self.inputs.chain_parts(tenancy, service)?;
         let QueryResult::Chain(parts) = &*chain else { return None };
         let filter = &View::new(&parts.entries, tenancy).resolver(service)?.subsets.get(subset)?.filter;
         let query = health(tenancy, service, lookup);

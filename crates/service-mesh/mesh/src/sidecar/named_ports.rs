@@ -20,10 +20,10 @@ use service_config::{
 };
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use types::{
-    ServiceName, Str, Tenancy,
+    Str, Tenancy,
     entry::{ConfigEntry, EntryBody},
     names::fold,
-    query::{Query, QueryResult, ServiceLookup, VirtualAddresses},
+    query::{QueryResult, ServiceLookup, VirtualAddresses},
     record::CheckServiceNode,
     service_ports::{self, ServicePort, is_selectable},
 };
@@ -78,8 +78,7 @@ impl Clusters<'_> {
         if port.is_empty() {
             return self.chain(owner, service, datacenter, overrides);
         }
-        let query = Query::Chain { tenancy: owner.clone(), service: ServiceName::from(service.clone()) };
-        let (parts, sidecars) = (self.inputs.read(query), self.sidecars(called));
+        let (parts, sidecars) = (self.inputs.chain_parts(owner, service), self.sidecars(called));
         let (QueryResult::Chain(parts), QueryResult::ServiceHealth(sidecars)) =
             (parts.as_deref()?, sidecars.as_deref()?)
         else {

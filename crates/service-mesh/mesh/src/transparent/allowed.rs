@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 use types::{
-    ServiceName, Str, Tenancy,
+    Str, Tenancy,
     entry::{ConfigEntry, EntryKind},
     names::{ANY, SERVER_SERVICE, fold},
     query::{Query, QueryResult},
@@ -36,9 +36,7 @@ pub(super) fn services_of(
         for router in
             routers.iter().filter(|router| !known.contains(&fold(&router.name)) && is_allowed(&router.name))
         {
-            let query =
-                Query::Chain { tenancy: owner.clone(), service: ServiceName::from(router.name.clone()) };
-            if inputs.read(query).as_deref().is_some_and(has_cluster_ip) {
+            if inputs.chain_parts(owner, &router.name).as_deref().is_some_and(has_cluster_ip) {
                 names.push(router.name.clone());
             }
         }

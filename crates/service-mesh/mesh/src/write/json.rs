@@ -92,11 +92,15 @@ pub(crate) fn field<'a>(of: &'a mut Json, name: &str, in_json: &str) -> Option<&
     of.get_mut(name)
 }
 
+/// Returns the list of network filters of each filter chain of a listener.
+pub(crate) fn network_filters(listener: &mut Json) -> impl Iterator<Item = &mut Vec<Json>> {
+    let chains = field(listener, "filter_chains", "filterChains").and_then(Json::as_array_mut);
+    chains.into_iter().flatten().filter_map(|chain| chain.get_mut("filters")?.as_array_mut())
+}
+
 /// The settings of each HTTP connection manager in a listener.
 pub(crate) fn managers(listener: &mut Json) -> impl Iterator<Item = &mut Json> {
-    let chains = field(listener, "filter_chains", "filterChains").and_then(Json::as_array_mut);
-    let filters = chains.into_iter().flatten().filter_map(|chain| chain.get_mut("filters")?.as_array_mut());
-    filters.flatten().filter_map(|filter| {
+    network_filters(listener).flatten().filter_map(|filter| {
         let settings = field(filter, "typed_config", "typedConfig")?;
         let is = settings["@type"].as_str().is_some_and(|kind| kind.ends_with(".HttpConnectionManager"));
         is.then_some(settings)

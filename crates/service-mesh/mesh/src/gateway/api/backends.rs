@@ -15,13 +15,13 @@ use std::{
     sync::Arc,
 };
 use types::{
-    ServiceName, Str, Tenancy,
+    Str, Tenancy,
     entry::{
         ConfigEntry, EntryBody, HttpMatch, HttpRule, Mirror, Route, RouteMatch, ServiceDefaults, ServiceRef,
         ServiceRouter,
     },
     names::fold,
-    query::{Query, QueryResult},
+    query::QueryResult,
 };
 
 /// The cluster name for an `Unresolved` service. The cluster is never created.
@@ -117,9 +117,7 @@ impl Gateway<'_> {
         let in_mesh = || backends(rule).filter(|service| externals.get(service).is_none());
         let services: BTreeSet<(Tenancy, Str)> = in_mesh().map(|s| (s.owner(tenancy), fold(&s))).collect();
         // Request all inputs before checking any, so that they load concurrently.
-        let read = |(tenancy, service): (Tenancy, Str)| {
-            self.clusters.inputs.read(Query::Chain { tenancy, service: ServiceName::from(service) })
-        };
+        let read = |(tenancy, service): (Tenancy, Str)| self.clusters.inputs.chain_parts(&tenancy, &service);
         let answers: Vec<_> = services.into_iter().map(read).collect();
         let ports: Vec<_> = rule.services.iter().map(|s| self.port_name(tenancy, &s.name, s.port)).collect();
         let (mut entries, mut trust_domain) = (Vec::new(), Str::default());

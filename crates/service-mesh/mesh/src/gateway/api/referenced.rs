@@ -1,12 +1,12 @@
 //! The routes and certificates that an API gateway may use, across the namespaces of its partition.
 
-use crate::input::Inputs;
+use crate::input::{Inputs, entry_rows};
 use service_config::api_gateway::{FILES, INLINE, is_accepted};
 use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Str, Tenancy,
     entry::{Certificate, ConfigEntry, EntryBody, EntryKind, HttpRoute, TcpRoute},
-    query::{Query, QueryResult},
+    query::QueryResult,
 };
 
 const ROUTES: [EntryKind; 2] = [EntryKind::HttpRoute, EntryKind::TcpRoute];
@@ -22,9 +22,8 @@ impl Referenced {
         // Request all inputs before checking any, so that they load concurrently.
         let here = ROUTES.into_iter().chain(CERTIFICATES).map(|kind| inputs.entries(own, kind));
         let mut results: Vec<_> = here.collect();
-        let entries = [EntryKind::ApiGateway, EntryKind::BoundApiGateway].map(|kind| {
-            inputs.read(Query::ConfigEntry { tenancy: own.clone(), kind, name: gateway.clone() })
-        });
+        let entries =
+            [EntryKind::ApiGateway, EntryKind::BoundApiGateway].map(|kind| inputs.entry(own, kind, gateway));
         let mut others = BTreeSet::new();
         for result in entries {
             let QueryResult::ConfigEntry(Some(found)) = result.as_deref()? else { continue };
@@ -42,12 +41,8 @@ impl Referenced {
             others.extend(owners.flat_map(|owner| kinds.map(|kind| (owner.clone(), kind))));
         }
         results.extend(others.iter().map(|(owner, kind)| inputs.entries(owner, *kind)));
-        let results = results.into_iter().collect::<Option<Vec<_>>>()?.into_iter();
-        let rows = results.flat_map(|result| match &*result {
-            QueryResult::ConfigEntries(rows) => rows.clone(),
-            _ => Vec::new(),
-        });
-        Some(Self(rows.collect()))
+        let results = results.into_iter().collect::<Option<Vec<_>>>()?;
+        Some(Self(results.iter().flat_map(|result| entry_rows(result)).cloned().collect()))
     }
 
     /// The HTTP routes, each with whether it is accepted.
