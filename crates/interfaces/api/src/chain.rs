@@ -5,7 +5,7 @@ use serde_json::Value as Json;
 use service_config::chain::{Chain, Node, Overrides, Resolver, Target};
 use types::{
     Str,
-    entry::{DestinationPolicy, Sink, Value},
+    entry::{DestinationPolicy, Sink},
     query::VirtualAddresses,
 };
 
@@ -61,17 +61,17 @@ pub fn encode(out: &mut Vec<u8>, chain: &Chain, addresses: Option<&VirtualAddres
     json.begin_object();
     json.key("Chain");
     json.begin_object();
-    text(json, "ServiceName", &chain.service);
-    text(json, "Namespace", chain.tenancy.namespace());
-    text(json, "Partition", chain.tenancy.partition());
-    text(json, "Datacenter", &chain.datacenter);
-    unless_zero(json, "CustomizationHash", &chain.customized);
-    unless_zero(json, "Default", &chain.default);
-    text(json, "Protocol", &chain.protocol);
-    unless_zero(json, "ServiceMeta", &chain.meta);
-    unless_zero(json, "EnvoyExtensions", &chain.extensions);
-    unless_zero(json, "RouteDefaults", &chain.route_defaults);
-    text(json, "StartNode", &chain.start);
+    json.text("ServiceName", &chain.service);
+    json.text("Namespace", chain.tenancy.namespace());
+    json.text("Partition", chain.tenancy.partition());
+    json.text("Datacenter", &chain.datacenter);
+    json.unless_zero("CustomizationHash", &chain.customized);
+    json.unless_zero("Default", &chain.default);
+    json.text("Protocol", &chain.protocol);
+    json.unless_zero("ServiceMeta", &chain.meta);
+    json.unless_zero("EnvoyExtensions", &chain.extensions);
+    json.unless_zero("RouteDefaults", &chain.route_defaults);
+    json.text("StartNode", &chain.start);
     json.key("Nodes");
     json.begin_object();
     for (key, each) in &chain.nodes {
@@ -103,33 +103,20 @@ pub fn encode(out: &mut Vec<u8>, chain: &Chain, addresses: Option<&VirtualAddres
     json.end_object();
 }
 
-fn text(json: &mut JsonSink<'_>, key: &str, value: &str) {
-    json.key(key);
-    json.str(value);
-}
-
-fn unless_zero(json: &mut JsonSink<'_>, key: &str, value: &impl Value) {
-    if !value.is_zero() {
-        json.key(key);
-        value.show(json);
-    }
-}
-
 fn node(json: &mut JsonSink<'_>, key: &str, node: &Node) {
     let (kind, name) = key.split_once(':').unwrap_or(("", key));
     json.begin_object();
-    text(json, "Type", kind);
-    text(json, "Name", name);
+    json.text("Type", kind);
+    json.text("Name", name);
     match node {
         Node::Router(routes) => {
             json.key("Routes");
             json.begin_list();
             for r in routes {
                 json.begin_object();
-                json.key("Definition");
-                r.route.show(json);
-                text(json, "NextNode", &r.next);
-                unless_zero(json, "MirrorNodes", &r.mirrors);
+                json.field("Definition", &r.route);
+                json.text("NextNode", &r.next);
+                json.unless_zero("MirrorNodes", &r.mirrors);
                 json.end_object();
             }
             json.end_list();
@@ -139,20 +126,18 @@ fn node(json: &mut JsonSink<'_>, key: &str, node: &Node) {
             json.begin_list();
             for s in splits {
                 json.begin_object();
-                json.key("Definition");
-                s.split.show(json);
-                json.key("Weight");
-                s.weight.show(json);
-                text(json, "NextNode", &s.next);
+                json.field("Definition", &s.split);
+                json.field("Weight", &s.weight);
+                json.text("NextNode", &s.next);
                 json.end_object();
             }
             json.end_list();
-            unless_zero(json, "LoadBalancer", load_balancer);
+            json.unless_zero("LoadBalancer", load_balancer);
         }
         Node::Resolver(r) => {
             json.key("Resolver");
             resolver(json, r);
-            unless_zero(json, "LoadBalancer", &r.load_balancer);
+            json.unless_zero("LoadBalancer", &r.load_balancer);
         }
     }
     json.end_object();
@@ -160,17 +145,16 @@ fn node(json: &mut JsonSink<'_>, key: &str, node: &Node) {
 
 fn resolver(json: &mut JsonSink<'_>, r: &Resolver) {
     json.begin_object();
-    unless_zero(json, "Default", &r.default);
+    json.unless_zero("Default", &r.default);
     json.key("ConnectTimeout");
     json.span(r.connect_timeout_ns);
-    unless_zero(json, "RequestTimeout", &r.request_timeout_ns);
-    text(json, "Target", &r.target);
+    json.unless_zero("RequestTimeout", &r.request_timeout_ns);
+    json.text("Target", &r.target);
     if !r.failover.is_empty() {
         json.key("Failover");
         json.begin_object();
-        json.key("Targets");
-        r.failover.show(json);
-        unless_zero(json, "Policy", &r.failover_policy);
+        json.field("Targets", &r.failover);
+        json.unless_zero("Policy", &r.failover_policy);
         json.end_object();
     }
     json.end_object();
@@ -178,32 +162,30 @@ fn resolver(json: &mut JsonSink<'_>, r: &Resolver) {
 
 fn target(json: &mut JsonSink<'_>, t: &Target) {
     json.begin_object();
-    text(json, "ID", &t.id);
-    text(json, "Service", &t.service);
-    unless_zero(json, "ServiceSubset", &t.subset);
-    text(json, "Namespace", t.tenancy.namespace());
-    text(json, "Partition", t.tenancy.partition());
-    unless_zero(json, "Datacenter", &t.datacenter);
-    unless_zero(json, "Peer", &t.peer);
+    json.text("ID", &t.id);
+    json.text("Service", &t.service);
+    json.unless_zero("ServiceSubset", &t.subset);
+    json.text("Namespace", t.tenancy.namespace());
+    json.text("Partition", t.tenancy.partition());
+    json.unless_zero("Datacenter", &t.datacenter);
+    json.unless_zero("Peer", &t.peer);
     json.key("MeshGateway");
     json.begin_object();
-    unless_zero(json, "Mode", &t.mesh_gateway);
+    json.unless_zero("Mode", &t.mesh_gateway);
     json.end_object();
-    json.key("Subset");
-    t.instances.show(json);
+    json.field("Subset", &t.instances);
     json.key("TransparentProxy");
     json.begin_object();
-    unless_zero(json, "DialedDirectly", &t.dialed_directly);
+    json.unless_zero("DialedDirectly", &t.dialed_directly);
     json.end_object();
     json.key("ConnectTimeout");
     json.span(t.connect_timeout_ns);
     if t.policy != DestinationPolicy::default() {
-        json.key("Policy");
-        t.policy.show(json);
+        json.field("Policy", &t.policy);
     }
-    unless_zero(json, "PrioritizeByLocality", &t.locality);
-    unless_zero(json, "External", &t.external);
-    unless_zero(json, "SNI", &t.sni);
-    unless_zero(json, "Name", &t.name);
+    json.unless_zero("PrioritizeByLocality", &t.locality);
+    json.unless_zero("External", &t.external);
+    json.unless_zero("SNI", &t.sni);
+    json.unless_zero("Name", &t.name);
     json.end_object();
 }

@@ -191,23 +191,17 @@ pub fn encode_list<'a>(out: &mut Vec<u8>, entries: impl IntoIterator<Item = &'a 
 }
 
 fn content(json: &mut JsonSink<'_>, entry: &ConfigEntry) {
-    json.key("Kind");
-    json.str(entry.kind().as_str());
+    json.text("Kind", entry.kind().as_str());
     if entry.kind().is_named() {
-        json.key("Name");
-        json.str(&entry.name);
+        json.text("Name", &entry.name);
     }
     for (key, name) in [("Partition", entry.tenancy.partition()), ("Namespace", entry.tenancy.namespace())] {
         if name != "default" {
-            json.key(key);
-            json.str(name);
+            json.text(key, name);
         }
     }
     entry.body.show_fields(json);
-    if !entry.meta.is_empty() {
-        json.key("Meta");
-        entry.meta.show(json);
-    }
+    json.unless_zero("Meta", &entry.meta);
 }
 
 /// Returns the FNV-1a hash of an entry's JSON, or 0 for a server-generated entry.
@@ -235,6 +229,23 @@ impl<'a> JsonSink<'a> {
     pub(crate) fn new(out: &'a mut Vec<u8>) -> Self {
         Self { out, first: true, praetor_fields: true }
     }
+    pub(crate) fn text(&mut self, key: &str, value: &str) {
+        self.key(key);
+        self.str(value);
+    }
+
+    pub(crate) fn field(&mut self, key: &str, value: &impl Value) {
+        self.key(key);
+        value.show(self);
+    }
+
+    /// Writes a field with Go's `omitempty`.
+    pub(crate) fn unless_zero(&mut self, key: &str, value: &impl Value) {
+        if !value.is_zero() {
+            self.field(key, value);
+        }
+    }
+
     fn comma(&mut self) {
         if !std::mem::replace(&mut self.first, false) {
             self.out.push(b',');

@@ -124,52 +124,30 @@ pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry, source: &IntentionSource) 
     let from = source.owner(&entry.tenancy);
     let mut json = JsonSink::new(out);
     json.begin_object();
-    {
-        let mut text = |key: &str, value: &str, always: bool| {
-            if always || !value.is_empty() {
-                json.key(key);
-                json.str(value);
-            }
-        };
-        text("ID", &source.legacy_id, false);
-        text("Description", &source.description, false);
-        text("SourceNS", from.namespace(), true);
-        text("SourceName", &source.name, true);
-        text("DestinationNS", entry.tenancy.namespace(), true);
-        text("DestinationName", &entry.name, true);
-        if entry.tenancy.partition() != "default" || from.partition() != "default" {
-            text("SourcePartition", from.partition(), true);
-            text("DestinationPartition", entry.tenancy.partition(), true);
-        }
-        text("SourcePeer", &source.peer, false);
-        text("SourceSamenessGroup", &source.sameness_group, false);
-        text("SourceType", &source.source_type, true);
-        text("Action", &source.action, false);
+    json.unless_zero("ID", &source.legacy_id);
+    json.unless_zero("Description", &source.description);
+    json.text("SourceNS", from.namespace());
+    json.text("SourceName", &source.name);
+    json.text("DestinationNS", entry.tenancy.namespace());
+    json.text("DestinationName", &entry.name);
+    if entry.tenancy.partition() != "default" || from.partition() != "default" {
+        json.text("SourcePartition", from.partition());
+        json.text("DestinationPartition", entry.tenancy.partition());
     }
-    if !source.permissions.is_empty() {
-        json.key("Permissions");
-        source.permissions.show(&mut json);
+    json.unless_zero("SourcePeer", &source.peer);
+    json.unless_zero("SourceSamenessGroup", &source.sameness_group);
+    json.text("SourceType", &source.source_type);
+    json.unless_zero("Action", &source.action);
+    json.unless_zero("Permissions", &source.permissions);
+    if let EntryBody::ServiceIntentions(body) = &entry.body {
+        json.unless_zero("JWT", &body.jwt);
     }
-    if let EntryBody::ServiceIntentions(body) = &entry.body
-        && let Some(jwt) = &body.jwt
-    {
-        json.key("JWT");
-        jwt.show(&mut json);
-    }
-    let meta = if legacy { &source.legacy_meta } else { &entry.meta };
-    if !meta.is_empty() {
-        json.key("Meta");
-        meta.show(&mut json);
-    }
-    json.key("Precedence");
-    json.i64(source.precedence);
+    json.unless_zero("Meta", if legacy { &source.legacy_meta } else { &entry.meta });
+    json.field("Precedence", &source.precedence);
     if legacy {
-        json.key("CreatedAt");
-        json.str(&source.legacy_create_time);
-        json.key("UpdatedAt");
-        json.str(&source.legacy_update_time);
-        json.key("Hash");
-        json.str(&hash(entry, source));
+        json.text("CreatedAt", &source.legacy_create_time);
+        json.text("UpdatedAt", &source.legacy_update_time);
+        json.text("Hash", &hash(entry, source));
     }
     json.key("CreateIndex");
     json.u64(entry.index.create);

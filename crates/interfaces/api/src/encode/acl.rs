@@ -24,18 +24,25 @@ fn hash<T: serde::Serialize>(o: &mut Object<'_>, row: &T) {
     o.str(key!("Hash"), &STANDARD.encode(Sha256::digest(bytes)));
 }
 
-fn links(o: &mut Object<'_>, key: &[u8], links: &[AclLink]) {
-    if links.is_empty() {
+/// Writes a list of objects, and omits it if it is empty.
+fn objects<T>(o: &mut Object<'_>, key: &[u8], items: &[T], fields: impl Fn(&mut Object<'_>, &T)) {
+    if items.is_empty() {
         return;
     }
     let mut list = Array::open(o.value(key));
-    for link in links {
+    for item in items {
         let mut one = Object::open(list.item());
-        one.str(key!("ID"), &link.id);
-        one.str(key!("Name"), &link.name);
+        fields(&mut one, item);
         one.close();
     }
     list.close();
+}
+
+fn links(o: &mut Object<'_>, key: &[u8], links: &[AclLink]) {
+    objects(o, key, links, |one, link| {
+        one.str(key!("ID"), &link.id);
+        one.str(key!("Name"), &link.name);
+    });
 }
 
 fn datacenters(o: &mut Object<'_>, list: &[Str]) {
@@ -45,44 +52,26 @@ fn datacenters(o: &mut Object<'_>, list: &[Str]) {
 }
 
 fn grants(o: &mut Object<'_>, g: &AclGrants) {
-    if !g.services.is_empty() {
-        let mut list = Array::open(o.value(key!("ServiceIdentities")));
-        for i in &g.services {
-            let mut one = Object::open(list.item());
-            one.str(key!("ServiceName"), &i.service);
-            datacenters(&mut one, &i.datacenters);
-            one.close();
+    objects(o, key!("ServiceIdentities"), &g.services, |one, i| {
+        one.str(key!("ServiceName"), &i.service);
+        datacenters(one, &i.datacenters);
+    });
+    objects(o, key!("NodeIdentities"), &g.nodes, |one, i| {
+        one.str(key!("NodeName"), &i.node);
+        one.str(key!("Datacenter"), &i.datacenter);
+    });
+    objects(o, key!("TemplatedPolicies"), &g.templated, |one, p| {
+        if let Some(template) = Template::of_name(&p.template) {
+            one.str(key!("TemplateID"), template.id);
         }
-        list.close();
-    }
-    if !g.nodes.is_empty() {
-        let mut list = Array::open(o.value(key!("NodeIdentities")));
-        for i in &g.nodes {
-            let mut one = Object::open(list.item());
-            one.str(key!("NodeName"), &i.node);
-            one.str(key!("Datacenter"), &i.datacenter);
-            one.close();
+        one.str(key!("TemplateName"), &p.template);
+        if !p.name.is_empty() {
+            let mut variables = Object::open(one.value(key!("TemplateVariables")));
+            variables.str(key!("name"), &p.name);
+            variables.close();
         }
-        list.close();
-    }
-    if !g.templated.is_empty() {
-        let mut list = Array::open(o.value(key!("TemplatedPolicies")));
-        for p in &g.templated {
-            let mut one = Object::open(list.item());
-            if let Some(template) = Template::of_name(&p.template) {
-                one.str(key!("TemplateID"), template.id);
-            }
-            one.str(key!("TemplateName"), &p.template);
-            if !p.name.is_empty() {
-                let mut variables = Object::open(one.value(key!("TemplateVariables")));
-                variables.str(key!("name"), &p.name);
-                variables.close();
-            }
-            datacenters(&mut one, &p.datacenters);
-            one.close();
-        }
-        list.close();
-    }
+        datacenters(one, &p.datacenters);
+    });
 }
 
 fn owner(o: &mut Object<'_>, tenancy: &Tenancy) {
@@ -149,15 +138,11 @@ pub struct Expansion<'a> {
 pub fn expanded_token(out: &mut Vec<u8>, t: &AclToken, e: &Expansion<'_>) {
     let mut o = Object::open(out);
     token_fields(&mut o, t);
-    let mut list = Array::open(o.value(key!("ExpandedPolicies")));
-    e.resolved.policies.iter().for_each(|p| acl_policy(list.item(), p));
-    list.close();
+    list(o.value(key!("ExpandedPolicies")), &e.resolved.policies, acl_policy);
     if e.resolved.roles.is_empty() {
         o.value(key!("ExpandedRoles")).extend_from_slice(b"null");
     } else {
-        let mut list = Array::open(o.value(key!("ExpandedRoles")));
-        e.resolved.roles.iter().for_each(|r| acl_role(list.item(), r));
-        list.close();
+        list(o.value(key!("ExpandedRoles")), &e.resolved.roles, acl_role);
     }
     let ids = |out: &mut Vec<u8>, links: &[AclLink]| match links {
         [] => out.extend_from_slice(b"null"),
@@ -246,16 +231,10 @@ fn method_fields(o: &mut Object<'_>, m: &AuthMethod, config: bool) {
     if config {
         let text = m.config.as_ref().map_or("{}", |c| c.as_json_text());
         o.value(key!("Config")).extend_from_slice(text.as_bytes());
-        if !m.namespace_rules.is_empty() {
-            let mut list = Array::open(o.value(key!("NamespaceRules")));
-            for (selector, namespace) in &m.namespace_rules {
-                let mut rule = Object::open(list.item());
-                rule.str(key!("Selector"), selector);
-                rule.str(key!("BindNamespace"), namespace);
-                rule.close();
-            }
-            list.close();
-        }
+        objects(o, key!("NamespaceRules"), &m.namespace_rules, |rule, (selector, namespace)| {
+            rule.str(key!("Selector"), selector);
+            rule.str(key!("BindNamespace"), namespace);
+        });
     }
     owner(o, &m.tenancy);
     o.index(m.index);

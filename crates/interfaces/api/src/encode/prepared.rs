@@ -80,12 +80,8 @@ fn prepared_query(out: &mut Vec<u8>, q: &PreparedQuery) {
 }
 
 fn tenancy(o: &mut Object<'_>, location: &Location) {
-    if !location.partition.is_empty() {
-        o.str(key!("Partition"), &location.partition);
-    }
-    if !location.namespace.is_empty() {
-        o.str(key!("Namespace"), &location.namespace);
-    }
+    o.str_omit(key!("Partition"), &location.partition);
+    o.str_omit(key!("Namespace"), &location.namespace);
 }
 
 fn dns(out: &mut Vec<u8>, ttl: &str) {
@@ -100,7 +96,7 @@ pub fn executed(out: &mut Vec<u8>, e: &Executed, meta: &QueryMeta) {
     let mut o = Object::open(out);
     o.str(key!("Service"), query.map_or("", |q| &q.service.service));
     let namespace = query.map(|q| q.service.location().namespace).unwrap_or_default();
-    tenancy(&mut o, &Location { namespace, ..Location::default() });
+    o.str_omit(key!("Namespace"), &namespace);
     found_service_nodes(o.value(key!("Nodes")), &e.nodes);
     dns(o.value(key!("DNS")), query.map_or("", |q| &q.dns_ttl));
     string(o.value(key!("Datacenter")), &e.datacenter);

@@ -15,19 +15,20 @@ use types::{
     names::fold_id,
 };
 
-/// The partition and namespace fields of a request body.
-#[derive(Default)]
-struct TenancyFields {
-    partition: Str,
-    namespace: Str,
-}
-
-impl TenancyFields {
-    /// Returns the body's tenancy, defaulting to the request's.
-    fn or(&self, request: &Tenancy) -> Tenancy {
-        let pick = |own: &Str, other: &str| if own.is_empty() { Str::new(other) } else { own.clone() };
-        Tenancy::new(&pick(&self.partition, request.partition()), &pick(&self.namespace, request.namespace()))
-    }
+/// Like [`fields`], for an object with `Partition` and `Namespace`. Returns its tenancy, which defaults to that of the request.
+pub(super) fn scoped_fields(
+    v: &Json,
+    wanted: &'static str,
+    request: &Tenancy,
+    mut read: impl FnMut(&str, &Json) -> Result<bool, DecodeError>,
+) -> Result<Tenancy, DecodeError> {
+    let (mut partition, mut namespace) = (Str::default(), Str::default());
+    fields(v, wanted, |k, v| match k {
+        "partition" => v.set_str(&mut partition),
+        "namespace" => v.set_str(&mut namespace),
+        _ => read(k, v),
+    })?;
+    Ok(request.named(&partition, &namespace))
 }
 
 fn each<T: Default>(
@@ -105,8 +106,8 @@ fn variables(v: &Json, name: &mut Str) -> Result<(), DecodeError> {
 /// # Errors
 /// The body is malformed.
 pub fn acl_token(body: &[u8], tenancy: &Tenancy) -> Result<TokenWrite, DecodeError> {
-    let (mut w, mut owner, mut expires) = (TokenWrite::default(), TenancyFields::default(), Str::default());
-    fields(&first_value(body)?, "api.ACLToken", |k, v| match k {
+    let (mut w, mut expires) = (TokenWrite::default(), Str::default());
+    w.token.tenancy = scoped_fields(&first_value(body)?, "api.ACLToken", tenancy, |k, v| match k {
         "accessorid" => v.set_str(&mut w.token.accessor),
         "secretid" => v.set_secret(&mut w.token.secret),
         "description" => v.set_str(&mut w.token.description),
@@ -115,8 +116,6 @@ pub fn acl_token(body: &[u8], tenancy: &Tenancy) -> Result<TokenWrite, DecodeErr
         "authmethod" => v.set_str(&mut w.token.auth_method),
         "expirationttl" => duration_value(v).map(|ns| w.ttl_ns = ns).map(|()| true),
         "expirationtime" => v.set_str(&mut expires),
-        "namespace" => v.set_str(&mut owner.namespace),
-        "partition" => v.set_str(&mut owner.partition),
         "createtime" | "hash" | "createindex" | "modifyindex" | "authmethodnamespace" => ignore(v),
         k => grants(k, v, &mut w.token.grants),
     })?;
@@ -127,7 +126,6 @@ pub fn acl_token(body: &[u8], tenancy: &Tenancy) -> Result<TokenWrite, DecodeErr
         })?;
         w.token.expires_at_ms = Some(u64::try_from(at).unwrap_or(0));
     }
-    w.token.tenancy = owner.or(tenancy);
     Ok(w)
 }
 
@@ -136,20 +134,17 @@ pub fn acl_token(body: &[u8], tenancy: &Tenancy) -> Result<TokenWrite, DecodeErr
 /// # Errors
 /// The body is malformed.
 pub fn acl_policy(body: &[u8], tenancy: &Tenancy) -> Result<AclPolicy, DecodeError> {
-    let (mut p, mut owner) = (AclPolicy::default(), TenancyFields::default());
-    fields(&first_value(body)?, "api.ACLPolicy", |k, v| match k {
+    let mut p = AclPolicy::default();
+    let tenancy = scoped_fields(&first_value(body)?, "api.ACLPolicy", tenancy, |k, v| match k {
         "id" => v.set_str(&mut p.id),
         "name" => v.set_str(&mut p.name),
         "description" => v.set_str(&mut p.description),
         "rules" => v.set_str(&mut p.rules),
         "datacenters" => datacenters(v, &mut p.datacenters),
-        "namespace" => v.set_str(&mut owner.namespace),
-        "partition" => v.set_str(&mut owner.partition),
         "hash" | "createindex" | "modifyindex" => ignore(v),
         _ => Ok(false),
     })?;
-    p.tenancy = owner.or(tenancy);
-    Ok(p)
+    Ok(AclPolicy { tenancy, ..p })
 }
 
 /// Decodes a role.
@@ -157,18 +152,15 @@ pub fn acl_policy(body: &[u8], tenancy: &Tenancy) -> Result<AclPolicy, DecodeErr
 /// # Errors
 /// The body is malformed.
 pub fn acl_role(body: &[u8], tenancy: &Tenancy) -> Result<AclRole, DecodeError> {
-    let (mut r, mut owner) = (AclRole::default(), TenancyFields::default());
-    fields(&first_value(body)?, "api.ACLRole", |k, v| match k {
+    let mut r = AclRole::default();
+    let tenancy = scoped_fields(&first_value(body)?, "api.ACLRole", tenancy, |k, v| match k {
         "id" => v.set_str(&mut r.id),
         "name" => v.set_str(&mut r.name),
         "description" => v.set_str(&mut r.description),
-        "namespace" => v.set_str(&mut owner.namespace),
-        "partition" => v.set_str(&mut owner.partition),
         "hash" | "createindex" | "modifyindex" => ignore(v),
         k => grants(k, v, &mut r.grants),
     })?;
-    r.tenancy = owner.or(tenancy);
-    Ok(r)
+    Ok(AclRole { tenancy, ..r })
 }
 
 /// Decodes an auth method.
@@ -176,8 +168,8 @@ pub fn acl_role(body: &[u8], tenancy: &Tenancy) -> Result<AclRole, DecodeError> 
 /// # Errors
 /// The body is malformed.
 pub fn auth_method(body: &[u8], tenancy: &Tenancy) -> Result<AuthMethod, DecodeError> {
-    let (mut m, mut owner) = (AuthMethod::default(), TenancyFields::default());
-    fields(&first_value(body)?, "api.ACLAuthMethod", |k, v| match k {
+    let mut m = AuthMethod::default();
+    let tenancy = scoped_fields(&first_value(body)?, "api.ACLAuthMethod", tenancy, |k, v| match k {
         "name" => v.set_str(&mut m.name),
         "type" => v.set_str(&mut m.kind),
         "displayname" => v.set_str(&mut m.display_name),
@@ -189,22 +181,17 @@ pub fn auth_method(body: &[u8], tenancy: &Tenancy) -> Result<AuthMethod, DecodeE
         "tokenlocality" => v.set_str(&mut m.token_locality),
         "config" => opaque(v).map(|c| m.config = c).map(|()| true),
         "namespacerules" => {
-            let mut rules: Vec<(Str, Str)> = Vec::new();
-            each(v, "api.ACLAuthMethodNamespaceRule", &mut rules, |k, v, rule| match k {
+            m.namespace_rules.clear();
+            each(v, "api.ACLAuthMethodNamespaceRule", &mut m.namespace_rules, |k, v, rule| match k {
                 "selector" => v.set_str(&mut rule.0),
                 "bindnamespace" => v.set_str(&mut rule.1),
                 _ => Ok(false),
-            })?;
-            m.namespace_rules = rules;
-            Ok(true)
+            })
         }
-        "namespace" => v.set_str(&mut owner.namespace),
-        "partition" => v.set_str(&mut owner.partition),
         "createindex" | "modifyindex" => ignore(v),
         _ => Ok(false),
     })?;
-    m.tenancy = owner.or(tenancy);
-    Ok(m)
+    Ok(AuthMethod { tenancy, ..m })
 }
 
 /// Decodes a binding rule.
@@ -212,8 +199,8 @@ pub fn auth_method(body: &[u8], tenancy: &Tenancy) -> Result<AuthMethod, DecodeE
 /// # Errors
 /// The body is malformed.
 pub fn binding_rule(body: &[u8], tenancy: &Tenancy) -> Result<BindingRule, DecodeError> {
-    let (mut r, mut owner) = (BindingRule::default(), TenancyFields::default());
-    fields(&first_value(body)?, "api.ACLBindingRule", |k, v| match k {
+    let mut r = BindingRule::default();
+    let tenancy = scoped_fields(&first_value(body)?, "api.ACLBindingRule", tenancy, |k, v| match k {
         "id" => v.set_str(&mut r.id),
         "description" => v.set_str(&mut r.description),
         "authmethod" => v.set_str(&mut r.auth_method),
@@ -221,13 +208,10 @@ pub fn binding_rule(body: &[u8], tenancy: &Tenancy) -> Result<BindingRule, Decod
         "bindtype" => v.set_str(&mut r.bind_type),
         "bindname" => v.set_str(&mut r.bind_name),
         "bindvars" => variables(v, &mut r.bind_var).map(|()| true),
-        "namespace" => v.set_str(&mut owner.namespace),
-        "partition" => v.set_str(&mut owner.partition),
         "createindex" | "modifyindex" => ignore(v),
         _ => Ok(false),
     })?;
-    r.tenancy = owner.or(tenancy);
-    Ok(r)
+    Ok(BindingRule { tenancy, ..r })
 }
 
 /// Decodes the optional secret of a bootstrap request.

@@ -1,7 +1,7 @@
 //! Bodies of `/v1/query`.
 
 use crate::{
-    decode::{DecodeError, Json, fields, first_value, ignore, str_map},
+    decode::{DecodeError, Json, fields, first_value, ignore, str_list, str_map},
     duration,
 };
 use types::{
@@ -139,16 +139,8 @@ fn wrong<T>(v: &Json, wanted: &'static str) -> Result<T, DecodeError> {
 }
 
 fn list(v: &Json, to: &mut Option<Vec<Str>>) -> Result<bool, DecodeError> {
-    match v {
-        Json::Null => {}
-        Json::Array(all) => {
-            let text = |v: &Json| {
-                let mut s = Str::default();
-                v.set_str(&mut s).map(|_known| s)
-            };
-            *to = Some(all.iter().map(text).collect::<Result<_, _>>()?);
-        }
-        other => return wrong(other, "[]string"),
+    if let Some(list) = str_list(v)? {
+        *to = Some(list);
     }
     Ok(true)
 }

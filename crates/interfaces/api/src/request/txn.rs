@@ -1,6 +1,9 @@
 //! Decodes the body of `PUT /v1/txn`.
 
-use super::catalog::{health_check, node_service};
+use super::{
+    acl::scoped_fields,
+    catalog::{health_check, node_service},
+};
 use crate::decode::{DecodeError, Json, fields, first_value, ignore, lenient_fields, str_map};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -46,23 +49,6 @@ pub fn txn(body: &[u8], tenancy: &Tenancy) -> Result<Vec<TxnOp>, DecodeError> {
     Ok(out)
 }
 
-/// The partition and namespace fields of an operation, which default to the request's.
-#[derive(Default)]
-struct TenancyFields {
-    partition: Str,
-    namespace: Str,
-}
-
-impl TenancyFields {
-    fn or(&self, tenancy: &Tenancy) -> Tenancy {
-        if self.partition.is_empty() && self.namespace.is_empty() {
-            return tenancy.clone();
-        }
-        let pick = |own: &Str, given: &str| if own.is_empty() { Str::new(given) } else { own.clone() };
-        Tenancy::new(&pick(&self.partition, tenancy.partition()), &pick(&self.namespace, tenancy.namespace()))
-    }
-}
-
 fn tenancy_or(row: &Tenancy, tenancy: &Tenancy) -> Tenancy {
     if row.is_default() { tenancy.clone() } else { row.clone() }
 }
@@ -70,20 +56,17 @@ fn tenancy_or(row: &Tenancy, tenancy: &Tenancy) -> Tenancy {
 fn kv(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
     let (mut verb, mut key, mut session) = (Str::default(), Str::default(), Str::default());
     let (mut flags, mut index, mut value) = (0, 0, Bytes::new());
-    let mut owner = TenancyFields::default();
-    fields(v, "api.KVTxnOp", |k, v| match k {
+    let tenancy = scoped_fields(v, "api.KVTxnOp", tenancy, |k, v| match k {
         "verb" => v.set_str(&mut verb),
         "key" => v.set_str(&mut key),
         "value" => decode_base64(v, &mut value),
         "flags" => v.set_u64(&mut flags),
         "index" => v.set_u64(&mut index),
         "session" => v.set_str(&mut session),
-        "namespace" => v.set_str(&mut owner.namespace),
-        "partition" => v.set_str(&mut owner.partition),
         _ => Ok(false),
     })?;
     let verb = KvVerb::parse(&verb);
-    Ok(TxnOp::Kv { tenancy: owner.or(tenancy), verb, key, value, flags, index, session: fold_id(&session) })
+    Ok(TxnOp::Kv { tenancy, verb, key, value, flags, index, session: fold_id(&session) })
 }
 
 /// Decodes a base64 string, with Go's error messages.
@@ -106,7 +89,7 @@ fn decode_base64(v: &Json, to: &mut Bytes) -> Result<bool, DecodeError> {
 fn node(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
     let mut verb = Str::default();
     let mut row = Node::default();
-    let mut owner = TenancyFields::default();
+    let mut partition = Str::default();
     fields(v, "api.NodeTxnOp", |k, v| match k {
         "verb" => v.set_str(&mut verb),
         "node" => {
@@ -117,7 +100,7 @@ fn node(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
                 "taggedaddresses" => str_map(v).map(|m| row.tagged_addresses = m).map(|()| true),
                 "meta" => str_map(v).map(|m| row.meta = m).map(|()| true),
                 "modifyindex" => v.set_u64(&mut row.index.modify),
-                "partition" => v.set_str(&mut owner.partition),
+                "partition" => v.set_str(&mut partition),
                 "datacenter" | "peername" | "createindex" | "locality" => ignore(v),
                 _ => Ok(false),
             })?;
@@ -125,7 +108,7 @@ fn node(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
         }
         _ => Ok(false),
     })?;
-    row.tenancy = owner.or(tenancy).node_scope();
+    row.tenancy = tenancy.named(&partition, "").node_scope();
     Ok(TxnOp::Node { verb: RowVerb::parse(&verb), node: Box::new(row) })
 }
 
