@@ -67,6 +67,10 @@ pub(super) fn bad(what: &'static str) -> impl Fn(DecodeError) -> HttpError {
     move |e| HttpError::bad_request(format!("{what} decoding failed: {e}"))
 }
 
+pub(super) fn undecodable(e: DecodeError) -> HttpError {
+    HttpError::bad_request(format!("Failed to decode request body: {e}"))
+}
+
 /// Validates and lower-cases a UUID. For an invalid one, the message matches Consul's index lookup error.
 pub(super) fn uuid(id: &str, what: &str) -> Result<Str, HttpError> {
     if types::text::is_uuid(id) {
@@ -96,14 +100,14 @@ pub(super) async fn stored(
     token: &SecretToken,
     query: AclQuery,
 ) -> Result<AclAnswer, HttpError> {
-    read(ctx, ctx.datacenter(), token, query).await.map(|(answer, _)| answer).map_err(HttpError::from)
+    read(ctx, ctx.datacenter(), token, query).await
 }
 
 /// Reads back a global object from the primary datacenter, because local replication may lag.
 async fn written(ctx: &Ctx<'_>, token: &SecretToken, query: AclQuery) -> Result<AclAnswer, HttpError> {
     let primary = &ctx.config.primary_datacenter;
     let home = if ctx.config.is_local_datacenter(primary) { ctx.datacenter() } else { Some(primary.clone()) };
-    read(ctx, home, token, query).await.map(|(answer, _)| answer).map_err(HttpError::from)
+    read(ctx, home, token, query).await
 }
 
 async fn read(
@@ -111,13 +115,13 @@ async fn read(
     datacenter: Option<Str>,
     token: &SecretToken,
     query: AclQuery,
-) -> Result<(AclAnswer, QueryMeta), RequestError> {
+) -> Result<AclAnswer, HttpError> {
     let options = QueryOptions {
         datacenter: datacenter.map(Into::into),
         token: token.clone(),
         ..QueryOptions::default()
     };
-    read_with(ctx, options, query).await
+    Ok(read_with(ctx, options, query).await?.0)
 }
 
 async fn read_with(
@@ -212,23 +216,16 @@ pub(super) fn no_token() -> HttpError {
     HttpError::forbidden(NO_TOKEN)
 }
 
-/// Status and message for an object that does not exist.
-fn missing(query: &Query) -> (StatusCode, &'static str) {
-    match query {
-        Query::Acl(AclQuery::Policy { .. }) => {
-            (StatusCode::NOT_FOUND, "Requested policy does not exist: ACL not found")
-        }
-        Query::Acl(AclQuery::Role { .. }) => {
-            (StatusCode::NOT_FOUND, "Requested role does not exist: ACL not found")
-        }
-        Query::Acl(AclQuery::AuthMethod { .. }) => {
-            (StatusCode::NOT_FOUND, "Requested auth method does not exist: ACL not found")
-        }
-        Query::Acl(AclQuery::BindingRule { .. }) => {
-            (StatusCode::NOT_FOUND, "Requested binding rule does not exist: ACL not found")
-        }
-        _ => (StatusCode::FORBIDDEN, NO_TOKEN),
-    }
+/// The reply for an object that does not exist.
+fn missing(query: &Query) -> Reply {
+    let text = match query {
+        Query::Acl(AclQuery::Policy { .. }) => "Requested policy does not exist: ACL not found",
+        Query::Acl(AclQuery::Role { .. }) => "Requested role does not exist: ACL not found",
+        Query::Acl(AclQuery::AuthMethod { .. }) => "Requested auth method does not exist: ACL not found",
+        Query::Acl(AclQuery::BindingRule { .. }) => "Requested binding rule does not exist: ACL not found",
+        _ => return Reply::new(StatusCode::FORBIDDEN, Content::Text, NO_TOKEN),
+    };
+    Reply::new(StatusCode::NOT_FOUND, Content::Text, text)
 }
 
 /// The first row, encoded; empty if there is none.
@@ -277,8 +274,7 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
         }
     }
     if out.is_empty() {
-        let (status, text) = missing(&read.query);
-        return Reply::new(status, Content::Text, text);
+        return missing(&read.query);
     }
     Reply::json(out)
 }

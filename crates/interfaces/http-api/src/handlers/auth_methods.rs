@@ -1,8 +1,8 @@
 //! Auth method, binding rule and login endpoints. The servers validate writes and verify login credentials.
 
 use super::{
-    acl::{bad, name, plan_list, plan_one, stored, submit, uuid},
-    common::ReplyFuture,
+    acl::{bad, name, plan_list, plan_one, stored, submit, undecodable, uuid},
+    common::{ReplyFuture, json_reply},
     read_back::or_submitted,
 };
 use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
@@ -49,9 +49,7 @@ async fn write_method(ctx: &Ctx<'_>, method: AuthMethod) -> Result<Reply, HttpEr
     let query = AclQuery::AuthMethod { tenancy: method.tenancy.clone(), name: method.name.clone() };
     login_rpc(ctx, ctx.token(), LoginRequest::SetMethod(Box::new(method.clone()))).await?;
     let read = stored(ctx, &ctx.token(), query).await;
-    let mut out = Vec::with_capacity(512);
-    e::auth_method(&mut out, &or_submitted(read, AclAnswer::auth_methods, method));
-    Ok(Reply::json(out))
+    Ok(json_reply(|out| e::auth_method(out, &or_submitted(read, AclAnswer::auth_methods, method))))
 }
 
 pub(crate) fn create_method<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
@@ -84,9 +82,7 @@ pub(crate) fn delete_method<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'
 async fn write_rule(ctx: &Ctx<'_>, rule: BindingRule, create: bool) -> Result<Reply, HttpError> {
     login_rpc(ctx, ctx.token(), LoginRequest::SetRule { rule: Box::new(rule.clone()), create }).await?;
     let read = stored(ctx, &ctx.token(), AclQuery::BindingRule { id: rule.id.clone() }).await;
-    let mut out = Vec::with_capacity(512);
-    e::binding_rule(&mut out, &or_submitted(read, AclAnswer::binding_rules, rule));
-    Ok(Reply::json(out))
+    Ok(json_reply(|out| e::binding_rule(out, &or_submitted(read, AclAnswer::binding_rules, rule))))
 }
 
 const RULE_ID_MISMATCH: &str = "BindingRule ID in URL and payload do not match";
@@ -121,23 +117,17 @@ pub(crate) fn delete_rule<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a>
     })
 }
 
-fn decode_error(e: api::decode::DecodeError) -> HttpError {
-    HttpError::bad_request(format!("Failed to decode request body: {e}"))
-}
-
 /// Performs a login and encodes the new token. The request's own ACL token is irrelevant and is not forwarded.
 async fn token(ctx: &Ctx<'_>, request: LoginRequest) -> Result<Reply, HttpError> {
     let LoginAnswer::Token(token) = login_rpc(ctx, SecretToken::default(), request).await? else {
         return Err(unexpected());
     };
-    let mut out = Vec::with_capacity(512);
-    e::acl_token(&mut out, &token);
-    Ok(Reply::json(out))
+    Ok(json_reply(|out| e::acl_token(out, &token)))
 }
 
 pub(crate) fn login<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let request::LoginBody { auth_method, bearer, meta } = request::login(&body).map_err(decode_error)?;
+        let request::LoginBody { auth_method, bearer, meta } = request::login(&body).map_err(undecodable)?;
         let login = Login { tenancy: ctx.tenancy(), method: auth_method, bearer, meta };
         token(ctx, LoginRequest::Login(Box::new(login))).await
     })
@@ -145,7 +135,7 @@ pub(crate) fn login<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
 
 pub(crate) fn oidc_url<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let start = request::oidc_start(&body, &ctx.tenancy()).map_err(decode_error)?;
+        let start = request::oidc_start(&body, &ctx.tenancy()).map_err(undecodable)?;
         let response =
             login_rpc(ctx, SecretToken::default(), LoginRequest::OidcStart(Box::new(start))).await?;
         let LoginAnswer::Url(url) = response else { return Err(unexpected()) };
@@ -155,7 +145,7 @@ pub(crate) fn oidc_url<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
 
 pub(crate) fn oidc_callback<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let callback = request::oidc_return(&body, &ctx.tenancy()).map_err(decode_error)?;
+        let callback = request::oidc_return(&body, &ctx.tenancy()).map_err(undecodable)?;
         token(ctx, LoginRequest::OidcReturn(Box::new(callback))).await
     })
 }

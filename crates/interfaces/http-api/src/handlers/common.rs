@@ -25,6 +25,26 @@ pub(super) fn string_list(list: &[Str]) -> Reply {
     Reply::json(out)
 }
 
+/// Responds with the JSON that `encode` writes.
+pub(super) fn json_reply(encode: impl FnOnce(&mut Vec<u8>)) -> Reply {
+    let mut out = Vec::with_capacity(512);
+    encode(&mut out);
+    Reply::json(out)
+}
+
+/// Writes a JSON array, with `encode` writing each element.
+pub(super) fn array<T>(
+    out: &mut Vec<u8>,
+    items: impl IntoIterator<Item = T>,
+    encode: impl Fn(&mut Vec<u8>, T),
+) {
+    let mut list = Array::open(out);
+    for item in items {
+        encode(list.item(), item);
+    }
+    list.close();
+}
+
 /// Compiles the filter of a request, if there is one.
 pub(super) fn filter<T: filter::Selectable>(ctx: &Ctx<'_>) -> Result<Option<filter::Filter<T>>, HttpError> {
     match ctx.params.get("filter") {
@@ -53,11 +73,22 @@ pub(super) fn unexpected() -> HttpError {
     HttpError::internal("unexpected answer from a server")
 }
 
+pub(super) fn failed(e: HttpError) -> Reply {
+    let mut reply = Reply::from(e);
+    reply.meta = Some(MetaHeaders::FAILED);
+    reply
+}
+
 pub(super) fn with_meta(body: Vec<u8>, meta: QueryMeta, options: &QueryOptions) -> Reply {
     let filtered = meta.filtered_by_acls && !options.token.is_empty();
     let mut reply = Reply::json(body);
     reply.meta = Some(MetaHeaders { meta, effective: false, filtered });
     reply
+}
+
+/// Returns the options of a handler's own read, which ignores the request's blocking, consistency and filter parameters.
+pub(super) fn plain_options(ctx: &Ctx<'_>, datacenter: Option<Str>) -> QueryOptions {
+    QueryOptions { datacenter: datacenter.map(Into::into), token: ctx.token(), ..QueryOptions::default() }
 }
 
 /// Runs one query, for handlers that combine several into a reply.
@@ -95,12 +126,10 @@ pub(super) async fn configure(ctx: &Ctx<'_>, command: Command) -> Result<Command
 
 pub(super) fn objects<T>(rows: &[T], fields: fn(&mut Object<'_>, &T)) -> Vec<u8> {
     let mut out = Vec::new();
-    let mut list = Array::open(&mut out);
-    for row in rows {
-        let mut object = Object::open(list.item());
+    array(&mut out, rows, |out, row| {
+        let mut object = Object::open(out);
         fields(&mut object, row);
         object.close();
-    }
-    list.close();
+    });
     out
 }

@@ -1,6 +1,6 @@
 //! `/v1/config*`: configuration entries.
 
-use super::common::{ReplyFuture, ask};
+use super::common::{ReplyFuture, ask, plain_options};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -20,7 +20,7 @@ use types::{
     command::{Command, CommandResponse},
     entry::{ConfigEntry, EntryKind},
     error::text::CONTROLLER_ONLY,
-    query::{Query, QueryOptions, QueryResponse, QueryResult},
+    query::{Query, QueryResponse, QueryResult},
 };
 
 /// Maximum number of read-modify-write attempts before the write is reported as not applied.
@@ -106,8 +106,7 @@ async fn set_with_stored_fields(
 ) -> Result<bool, HttpError> {
     let (tenancy, name) = (written.tenancy.clone(), api::entry::shown_name(written));
     let query = Query::ConfigEntry { tenancy, kind: written.kind(), name };
-    let datacenter = ctx.datacenter().map(Into::into);
-    let options = QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() };
+    let options = plain_options(ctx, ctx.datacenter());
     for _ in 0..ATTEMPTS_MAX {
         let QueryResult::ConfigEntry(Some(stored)) = ask(ctx, query.clone(), &options).await?.result else {
             // Reject the write, or an entry copied to a new name would silently lose its Praetor fields.

@@ -1,7 +1,7 @@
 //! Explains ACL decisions, through an endpoint and through a header on denied requests.
 
 use super::{
-    acl::{no_token, resolve, stored, stored_token, uuid},
+    acl::{no_token, resolve, stored, stored_token, undecodable, uuid},
     common::ReplyFuture,
 };
 use crate::{
@@ -22,8 +22,7 @@ const DENIED: &str = "x-praetor-denied";
 /// Explains a permission check for the request's token, or for another token that the caller may read.
 pub(crate) fn explain<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let check = request::authorize_question(&body)
-            .map_err(|e| HttpError::bad_request(format!("Failed to decode request body: {e}")))?;
+        let check = request::authorize_question(&body).map_err(undecodable)?;
         let resource = Resource::of_name(&check.resource).ok_or_else(|| {
             HttpError::bad_request(format!("Invalid ACL resource requested: {:?}", check.resource.as_str()))
         })?;

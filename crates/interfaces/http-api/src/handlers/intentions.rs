@@ -10,7 +10,7 @@ pub(crate) use decision::check;
 pub(super) use decision::{allowed_by_default, authorized};
 
 use super::acl::uuid;
-use super::common::ReplyFuture;
+use super::common::{ReplyFuture, array, json_reply, plain_options};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -29,10 +29,10 @@ use http::StatusCode;
 use names::{named, pair, required};
 use std::sync::Arc;
 use types::{
-    DatacenterName, Denial, RequestError, Str, Tenancy,
+    Denial, RequestError, Str, Tenancy,
     command::{Command, CommandResponse},
     entry::{ConfigEntry, EntryKind, IntentionSource},
-    query::{IntentionsAbout, Query, QueryOptions, QueryResponse, QueryResult},
+    query::{IntentionsAbout, Query, QueryResponse, QueryResult},
 };
 
 /// Maximum number of check-and-set attempts when writes to a destination conflict.
@@ -45,11 +45,6 @@ fn generic_denial(e: HttpError) -> HttpError {
         Some(Denial::MissingPermission | Denial::RightsChanged) => acl::denied().into(),
         _ => e,
     }
-}
-
-fn options(ctx: &Ctx<'_>, datacenter: Option<Str>) -> QueryOptions {
-    let datacenter = datacenter.map(DatacenterName::from);
-    QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() }
 }
 
 /// Returns the primary datacenter, or `None` if the local datacenter is the primary.
@@ -66,7 +61,7 @@ async fn entry_of(
 ) -> Result<Option<Arc<ConfigEntry>>, HttpError> {
     let (tenancy, name) = (tenancy.clone(), destination.clone());
     let query = Query::ConfigEntry { tenancy, kind: EntryKind::ServiceIntentions, name };
-    match ctx.server.query.query(query, options(ctx, datacenter)).await?.result {
+    match ctx.server.query.query(query, plain_options(ctx, datacenter)).await?.result {
         QueryResult::ConfigEntry(entry) => Ok(entry),
         _ => Err(unexpected()),
     }
@@ -82,7 +77,7 @@ async fn all_entries(
     datacenter: Option<Str>,
     tenancy: &Tenancy,
 ) -> Result<Vec<Arc<ConfigEntry>>, HttpError> {
-    match ctx.server.query.query(list_query(tenancy), options(ctx, datacenter)).await?.result {
+    match ctx.server.query.query(list_query(tenancy), plain_options(ctx, datacenter)).await?.result {
         QueryResult::ConfigEntries(entries) => Ok(entries),
         _ => Err(unexpected()),
     }
@@ -132,9 +127,7 @@ async fn change(
 }
 
 fn intention_reply(intention: Intention<'_>) -> Reply {
-    let mut out = Vec::with_capacity(256);
-    api::intention::encode(&mut out, intention.entry, intention.source);
-    Reply::json(out)
+    json_reply(|out| api::intention::encode(out, intention.entry, intention.source))
 }
 
 pub(crate) fn list(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
@@ -173,53 +166,39 @@ pub(crate) fn matching(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 /// Encodes all intentions of `entries`, highest precedence first.
 pub(super) fn encoded(entries: &[Arc<ConfigEntry>]) -> Vec<u8> {
     let mut out = Vec::new();
-    let mut list = api::encode::Array::open(&mut out);
-    for intention in intentions::all(entries) {
-        api::intention::encode(list.item(), intention.entry, intention.source);
-    }
-    list.close();
+    write_list(&mut out, intentions::all(entries).iter());
     out
+}
+
+fn write_list<'a, 'e: 'a>(out: &mut Vec<u8>, selected: impl Iterator<Item = &'a Intention<'e>>) {
+    array(out, selected, |out, intention| api::intention::encode(out, intention.entry, intention.source));
 }
 
 pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     let QueryResult::ConfigEntries(entries) = &response.result else { return read.unfit(response) };
     let all = intentions::all(entries);
     let mut out = Vec::with_capacity(64 + 256 * all.len());
-    let append = |out: &mut Vec<u8>, selected: &mut dyn Iterator<Item = &Intention<'_>>| {
-        out.push(b'[');
-        for (i, intention) in selected.enumerate() {
-            if i > 0 {
-                out.push(b',');
-            }
-            api::intention::encode(out, intention.entry, intention.source);
-        }
-        out.push(b']');
-    };
     if let Query::Intentions { tenancy, about, names } = &read.query
         && *about != IntentionsAbout::Any
     {
-        out.push(b'{');
-        for (i, name) in names.iter().enumerate() {
-            if i > 0 {
-                out.push(b',');
-            }
-            api::encode::string(&mut out, name);
-            out.push(b':');
+        let mut by_name = api::encode::Object::open(&mut out);
+        for name in names {
+            let matches = by_name.dynamic(name);
             let is_match = |i: &&Intention<'_>| match about {
                 IntentionsAbout::Source => i.is_from(tenancy, name),
                 _ => i.is_to(tenancy, name),
             };
             match all.iter().any(|i| is_match(&i)) {
-                true => append(&mut out, &mut all.iter().filter(is_match)),
-                false => out.extend_from_slice(b"null"),
+                true => write_list(matches, all.iter().filter(is_match)),
+                false => matches.extend_from_slice(b"null"),
             }
         }
-        out.push(b'}');
+        by_name.close();
     } else if read.expression.is_empty() {
-        append(&mut out, &mut all.iter());
+        write_list(&mut out, all.iter());
     } else {
         match Filter::over_names(&read.expression, shape) {
-            Ok(filter) => append(&mut out, &mut all.iter().filter(|i| filter.matches(&fields(i)))),
+            Ok(filter) => write_list(&mut out, all.iter().filter(|i| filter.matches(&fields(i)))),
             Err(e) => return read.fail(RequestError::Filter(Str::from(e.to_string()))),
         }
     }
@@ -407,7 +386,7 @@ async fn entries_with_id(
     let partition = Str::new(tenancy.partition());
     let query = Box::new(Query::ConfigEntries { tenancy, kind: Some(EntryKind::ServiceIntentions) });
     let response =
-        ctx.server.query.query(Query::AllNamespaces { partition, query }, options(ctx, datacenter));
+        ctx.server.query.query(Query::AllNamespaces { partition, query }, plain_options(ctx, datacenter));
     match response.await.map(|response| response.result) {
         Ok(QueryResult::ConfigEntries(entries)) => Ok(entries),
         Ok(_) => Err(unexpected()),

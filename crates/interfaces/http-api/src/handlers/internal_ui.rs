@@ -14,7 +14,7 @@ pub(crate) use overview::overview;
 pub(crate) use peers::{exported, imported};
 
 use super::{
-    common::{ReplyFuture, ask, unexpected, with_meta},
+    common::{ReplyFuture, array, ask, json_reply, objects, unexpected, with_meta},
     intentions,
 };
 use crate::{
@@ -56,13 +56,8 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     for row in rows {
         by_peer.entry(&row.service.peer).or_default().push(row);
     }
-    let mut out = Vec::new();
-    let mut list = Array::open(&mut out);
-    for summary in by_peer.into_values().flat_map(|rows| summaries(rows).into_values()) {
-        summary.write(list.item(), true, |_| {});
-    }
-    list.close();
-    Reply::json(out)
+    let all = by_peer.into_values().flat_map(|rows| summaries(rows).into_values());
+    json_reply(|out| array(out, all, |out, summary| summary.write(out, true, |_| {})))
 }
 
 pub(crate) fn failing(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
@@ -75,15 +70,12 @@ pub(crate) fn show_failing(read: &Read, response: &QueryResponse) -> Reply {
     let QueryResult::Failing(rows) = &response.result else { return read.unfit(response) };
     let mut rows: Vec<_> = rows.iter().collect();
     rows.sort_by_key(|row| row.since_ms);
-    let mut out = Vec::new();
-    let mut list = Array::open(&mut out);
-    for row in rows {
+    Reply::json(objects(&rows, |o, row| {
         let check = &row.check;
         let since = match row.since_ms {
             0 => String::new(),
             ms => api::time::rfc3339(i64::try_from(ms).unwrap_or(i64::MAX)),
         };
-        let mut o = Object::open(list.item());
         for (key, value) in [
             ("Node", check.node.as_str()),
             ("CheckID", &check.check_id),
@@ -96,10 +88,7 @@ pub(crate) fn show_failing(read: &Read, response: &QueryResponse) -> Reply {
         ] {
             api::encode::string(o.dynamic(key), value);
         }
-        o.close();
-    }
-    list.close();
-    Reply::json(out)
+    }))
 }
 
 async fn instances(
@@ -137,9 +126,7 @@ fn write_node(out: &mut Vec<u8>, node: &Node, contents: &NodeContents) {
     api::encode::string(o.dynamic("Address"), &node.address);
     api::encode::optional_map(o.dynamic("TaggedAddresses"), node.tagged_addresses.as_ref());
     api::encode::optional_map(o.dynamic("Meta"), node.meta.as_ref());
-    let mut list = Array::open(o.dynamic("Services"));
-    contents.services.iter().for_each(|service| api::encode::node_service(list.item(), service));
-    list.close();
+    array(o.dynamic("Services"), contents.services.iter().map(Arc::as_ref), api::encode::node_service);
     api::encode::checks(o.dynamic("Checks"), contents.checks.iter().map(Arc::as_ref));
     o.close();
 }
@@ -198,11 +185,7 @@ async fn read_nodes(ctx: &Ctx<'_>, wanted: Option<&str>) -> Result<Reply, HttpEr
             Some(node) => write_node(&mut out, node, contents(node)),
             None => return Ok(missing()),
         },
-        None => {
-            let mut list = Array::open(&mut out);
-            found.iter().for_each(|node| write_node(list.item(), node, contents(node)));
-            list.close();
-        }
+        None => array(&mut out, &found, |out, node| write_node(out, node, contents(node))),
     }
     Ok(with_meta(out, meta, &options))
 }

@@ -26,9 +26,7 @@ const DIFF_TIMEOUT: Duration = Duration::from_millis(100);
 /// The sentinel Raft index that selects a key's current version.
 const CURRENT: u64 = u64::MAX;
 
-type Handled<'a> = ReplyFuture<'a>;
-
-pub(crate) fn prefixes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
+pub(crate) fn prefixes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (HistoryRows::Prefixes(rows), reply) =
             read(ctx, HistoryQuery::Prefixes(Some(ctx.tenancy()))).await?
@@ -39,7 +37,7 @@ pub(crate) fn prefixes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
     })
 }
 
-pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Handled<'a> {
+pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (tenancy, prefix) = (ctx.tenancy(), Str::new(ctx.tail));
         let (HistoryRows::Prefixes(rows), _) =
@@ -55,11 +53,11 @@ pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Handled<'a> {
     })
 }
 
-pub(crate) fn disable<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
+pub(crate) fn disable<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(write(ctx, HistoryCommand::Disable { tenancy: ctx.tenancy(), prefix: Str::new(ctx.tail) }))
 }
 
-pub(crate) fn versions<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
+pub(crate) fn versions<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (HistoryRows::Versions(rows), reply) = read(ctx, HistoryQuery::Versions(key_range(ctx)?)).await?
         else {
@@ -69,14 +67,14 @@ pub(crate) fn versions<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
     })
 }
 
-pub(crate) fn purge<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
+pub(crate) fn purge<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let through = optional_index(ctx, "through")?.unwrap_or(CURRENT);
         write(ctx, HistoryCommand::Purge { keys: key_range(ctx)?, through }).await
     })
 }
 
-pub(crate) fn entry<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
+pub(crate) fn entry<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let Some(entry) = entry_at(ctx, index(ctx, "at")?).await? else { return Ok(missing()) };
         if ctx.params.has("raw") {
@@ -88,7 +86,7 @@ pub(crate) fn entry<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
     })
 }
 
-pub(crate) fn diff<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
+pub(crate) fn diff<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let old = entry_at(ctx, index(ctx, "from")?).await?;
         let new = entry_at(ctx, optional_index(ctx, "to")?.unwrap_or(CURRENT)).await?;
@@ -97,7 +95,7 @@ pub(crate) fn diff<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
     })
 }
 
-pub(crate) fn revert<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
+pub(crate) fn revert<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (to, cas) = (index(ctx, "to")?, optional_index(ctx, "cas")?);
         let index = entry_at(ctx, CURRENT).await?.map_or(0, |entry| entry.index.modify);

@@ -1,6 +1,6 @@
 //! `/api/multicluster/v2/<kind>[/<name>]`: manages exported services through Consul's resource API.
 
-use super::common::{ReplyFuture, ask, unexpected};
+use super::common::{ReplyFuture, ask, plain_options, unexpected};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -21,7 +21,7 @@ use types::{
         ResourceId, ResourceKind,
     },
     names::ANY,
-    query::{Query, QueryOptions, QueryResult},
+    query::{Query, QueryResult},
 };
 
 /// Maximum number of exports per resource, counted as services times consumers.
@@ -199,8 +199,7 @@ fn check_exports(ctx: &Ctx<'_>, resource: &ExportResource) -> Result<(), HttpErr
 
 async fn load(ctx: &Ctx<'_>) -> Result<Vec<Arc<ExportResource>>, HttpError> {
     let query = Query::ExportResources { partition: Str::new(ctx.tenancy().partition()) };
-    let datacenter = ctx.datacenter().map(Into::into);
-    let options = QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() };
+    let options = plain_options(ctx, ctx.datacenter());
     let QueryResult::ExportResources(stored) = ask(ctx, query, &options).await?.result else {
         return Err(unexpected());
     };

@@ -1,6 +1,6 @@
 //! `/v1/peering/*` and `/v1/peerings`. They always refer to the local datacenter.
 
-use super::common::{ReplyFuture, ask, unexpected, with_meta};
+use super::common::{ReplyFuture, array, ask, unexpected, with_meta};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -9,14 +9,14 @@ use crate::{
 };
 use api::{
     decode::{DecodeError, quote},
-    encode::{Array, Object},
+    encode::Object,
     request::PeeringBody,
 };
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 use types::{
     Str,
-    peering::{PeeringAnswer, PeeringOp, PeeringQuery, PeeringRequest, PeeringRows},
+    peering::{Peering, PeeringAnswer, PeeringOp, PeeringQuery, PeeringRequest, PeeringRows},
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
@@ -81,19 +81,15 @@ async fn read(ctx: &Ctx<'_>, name: Option<&str>) -> Result<Reply, HttpError> {
         return Err(unexpected());
     };
     let streams: BTreeMap<_, _> = streams.iter().map(|stream| (&stream.id, stream)).collect();
+    let encode =
+        |out: &mut Vec<u8>, row: &Arc<Peering>| api::encode::peering(out, row, streams.get(&row.id).copied());
     let mut out = Vec::new();
     match (name, rows.first()) {
         (Some(name), None) => {
             return Err(HttpError::not_found(format!("Peering not found for {}", quote(name))));
         }
-        (Some(_), Some(row)) => api::encode::peering(&mut out, row, streams.get(&row.id).copied()),
-        (None, _) => {
-            let mut list = Array::open(&mut out);
-            for row in &rows {
-                api::encode::peering(list.item(), row, streams.get(&row.id).copied());
-            }
-            list.close();
-        }
+        (Some(_), Some(row)) => encode(&mut out, row),
+        (None, _) => array(&mut out, &rows, encode),
     }
     Ok(with_meta(out, answer.meta, &options))
 }

@@ -1,12 +1,12 @@
 //! `/v1/query*`: prepared queries.
 
-use super::common::{ReplyFuture, submit};
+use super::common::{ReplyFuture, failed, json_reply, submit};
 use crate::{
     context::{Ctx, parse_bool},
     error::HttpError,
     options::{Family, query_options},
     read::Read,
-    reply::{MetaHeaders, Reply},
+    reply::Reply,
 };
 use acl::{Level, Permission, Resource};
 use bytes::Bytes;
@@ -95,12 +95,8 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
         } else {
             return Err(HttpError::internal("ID must be empty when creating a new prepared query"));
         }
-        submitted
-            .query
-            .check(submitted.bad_ttl.as_deref())
-            .map_err(|text| HttpError::internal(text.as_str()))?;
         let id = submitted.query.id.clone();
-        submit(ctx, Command::PreparedQuerySet { query: Box::new(submitted.query), create: true }).await?;
+        store(ctx, submitted, true).await?;
         Ok(Reply::json(serde_json::json!({ "ID": id }).to_string()))
     })
 }
@@ -126,13 +122,14 @@ pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
         };
         // The ID in the path overrides any in the body.
         submitted.query.id = id(ctx)?;
-        submitted
-            .query
-            .check(submitted.bad_ttl.as_deref())
-            .map_err(|text| HttpError::internal(text.as_str()))?;
-        submit(ctx, Command::PreparedQuerySet { query: Box::new(submitted.query), create: false }).await?;
+        store(ctx, submitted, false).await?;
         Ok(Reply::empty())
     })
+}
+
+async fn store(ctx: &Ctx<'_>, body: api::request::PreparedQueryBody, create: bool) -> Result<(), HttpError> {
+    body.query.check(body.bad_ttl.as_deref()).map_err(|text| HttpError::internal(text.as_str()))?;
+    submit(ctx, Command::PreparedQuerySet { query: Box::new(body.query), create }).await
 }
 
 pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
@@ -156,11 +153,7 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
             true => HttpError::not_found(QUERY_NOT_FOUND),
             false => HttpError::internal(INVALID_ID),
         }),
-        _ => {
-            let mut out = Vec::new();
-            api::encode::prepared_queries(&mut out, rows);
-            Reply::json(out)
-        }
+        _ => json_reply(|out| api::encode::prepared_queries(out, rows)),
     }
 }
 
@@ -187,10 +180,4 @@ pub(crate) fn show_executed(read: &Read, response: &QueryResponse) -> Reply {
         _ => api::encode::executed(&mut out, executed, &meta),
     }
     Reply::json(out)
-}
-
-fn failed(e: HttpError) -> Reply {
-    let mut reply = Reply::from(e);
-    reply.meta = Some(MetaHeaders::FAILED);
-    reply
 }

@@ -1,6 +1,6 @@
 //! Handlers for `/v1/session/*`.
 
-use super::common::ReplyFuture;
+use super::common::{ReplyFuture, json_reply};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -73,9 +73,7 @@ pub(crate) fn renew<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         let (dc, token) = (ctx.datacenter(), ctx.token());
         let renewed = ctx.agent().renew_session(dc.as_deref(), &ctx.tenancy(), &id, token).await?;
         let session = renewed.ok_or_else(|| HttpError::not_found(format!("Session id '{id}' not found")))?;
-        let mut out = Vec::new();
-        api::encode::sessions(&mut out, [&*session]);
-        Ok(Reply::json(out))
+        Ok(json_reply(|out| api::encode::sessions(out, [&*session])))
     })
 }
 
@@ -102,7 +100,5 @@ fn list_of(ctx: &Ctx<'_>, query: Query) -> Result<Read, HttpError> {
 
 pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     let QueryResult::Sessions(list) = &response.result else { return read.unfit(response) };
-    let mut out = Vec::new();
-    api::encode::sessions(&mut out, list.iter().map(Arc::as_ref));
-    Reply::json(out)
+    json_reply(|out| api::encode::sessions(out, list.iter().map(Arc::as_ref)))
 }

@@ -1,7 +1,7 @@
 //! `/v1/partition*` and `/v1/namespace*`, and the check that a request's partition and namespace exist.
 
 use super::{
-    common::{ReplyFuture, submit},
+    common::{ReplyFuture, json_reply, plain_options, submit},
     read_back::or_submitted,
 };
 use crate::{
@@ -19,7 +19,7 @@ use types::{
     Str, Tenancy,
     command::Command,
     names::fold,
-    query::{PartitionDetails, Query, QueryOptions, QueryResponse, QueryResult},
+    query::{PartitionDetails, Query, QueryResponse, QueryResult},
 };
 
 const NO_NAME: &str = "Must specify a name in the path or in the body";
@@ -65,9 +65,7 @@ pub(crate) fn set_partition<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a
         submit(ctx, command).await?;
         let rows = |found| if let QueryResult::PartitionDetails(rows) = found { Some(rows) } else { None };
         let stored = or_submitted(written(ctx, query).await, rows, submitted);
-        let mut out = Vec::new();
-        api::encode::partition(&mut out, &stored.row, stored.disable_gossip);
-        Ok(Reply::json(out))
+        Ok(json_reply(|out| api::encode::partition(out, &stored.row, stored.disable_gossip)))
     })
 }
 
@@ -83,9 +81,7 @@ pub(crate) fn set_namespace<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a
         submit(ctx, Command::NamespaceSet(Box::new(row.clone()))).await?;
         let rows = |found| if let QueryResult::Namespaces(rows) = found { Some(rows) } else { None };
         let stored = or_submitted(written(ctx, query).await, rows, row);
-        let mut out = Vec::new();
-        api::encode::namespace(&mut out, &stored);
-        Ok(Reply::json(out))
+        Ok(json_reply(|out| api::encode::namespace(out, &stored)))
     })
 }
 
@@ -136,15 +132,11 @@ async fn written(ctx: &Ctx<'_>, query: Query) -> Result<QueryResult, HttpError> 
     if !absent || found.meta.filtered_by_acls || primary.is_empty() {
         return Ok(found.result);
     }
-    let datacenter = Some(primary.clone().into());
-    let options = QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() };
-    Ok(ctx.server.query.query(query, options).await?.result)
+    Ok(ctx.server.query.query(query, plain_options(ctx, Some(primary.clone()))).await?.result)
 }
 
 async fn lookup(ctx: &Ctx<'_>, query: Query) -> Result<QueryResponse, HttpError> {
-    let datacenter = ctx.datacenter().map(Into::into);
-    let options = QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() };
-    Ok(ctx.server.query.query(query, options).await?)
+    Ok(ctx.server.query.query(query, plain_options(ctx, ctx.datacenter())).await?)
 }
 
 /// Checks that the partition and namespace exist.

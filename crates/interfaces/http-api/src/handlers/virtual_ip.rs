@@ -13,10 +13,7 @@ pub(crate) fn assign<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let given = api::request::manual_vips(&body).map_err(|e| HttpError::decode(&e))?;
         let addresses = given.addresses().map_err(|e| HttpError::internal(e.to_string()))?;
-        let own = ctx.tenancy();
-        let or = |given: &Str, own: &str| if given.is_empty() { Str::new(own) } else { given.clone() };
-        let tenancy =
-            Tenancy::new(&or(&given.partition, own.partition()), &or(&given.namespace, own.namespace()));
+        let tenancy = ctx.tenancy().named(&given.partition, &given.namespace);
         let datacenter = if given.datacenter.is_empty() { ctx.datacenter() } else { Some(given.datacenter) };
         let command = Command::ManualVips { tenancy, service: given.service, addresses };
         let (_index, answer) = ctx.server.submit.submit(datacenter.as_deref(), &ctx.token(), command).await?;

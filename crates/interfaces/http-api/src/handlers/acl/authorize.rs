@@ -1,6 +1,6 @@
 //! `/v1/internal/acl/authorize`: permission checks for the token of the request.
 
-use super::ReplyFuture;
+use super::{ReplyFuture, undecodable};
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use acl::{Level, Resource};
 use api::{encode as e, request};
@@ -13,8 +13,7 @@ const QUESTIONS_MAX: usize = 64;
 /// Checks a list of permissions against the request's token.
 pub(crate) fn authorize<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let questions = request::authorize_questions(&body)
-            .map_err(|e| HttpError::bad_request(format!("Failed to decode request body: {e}")))?;
+        let questions = request::authorize_questions(&body).map_err(undecodable)?;
         if questions.len() > QUESTIONS_MAX {
             return Err(HttpError::bad_request("Refusing to process more than 64 authorizations at once"));
         }

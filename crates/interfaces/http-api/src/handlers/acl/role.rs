@@ -1,7 +1,13 @@
 //! ACL roles: list, read, create, update and delete.
 
 use super::{ReplyFuture, bad, name, plan_list, plan_one, submit, uuid, written};
-use crate::{context::Ctx, error::HttpError, handlers::read_back::or_submitted, read::Read, reply::Reply};
+use crate::{
+    context::Ctx,
+    error::HttpError,
+    handlers::{common::json_reply, read_back::or_submitted},
+    read::Read,
+    reply::Reply,
+};
 use api::{encode as e, request};
 use bytes::Bytes;
 use types::{
@@ -29,9 +35,7 @@ async fn write_role(ctx: &Ctx<'_>, role: types::acl::AclRole, create: bool) -> R
     let (id, tenancy) = (role.id.clone(), role.tenancy.clone());
     submit(ctx, AclCommand::RoleSet { role: Box::new(role.clone()), create }).await?;
     let read = written(ctx, &ctx.token(), AclQuery::Role { tenancy, id, name: Str::default() }).await;
-    let mut out = Vec::with_capacity(512);
-    e::acl_role(&mut out, &or_submitted(read, AclAnswer::roles, role));
-    Ok(Reply::json(out))
+    Ok(json_reply(|out| e::acl_role(out, &or_submitted(read, AclAnswer::roles, role))))
 }
 
 pub(crate) fn create_role<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {

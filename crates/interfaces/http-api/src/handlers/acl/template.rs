@@ -1,7 +1,7 @@
 //! Templated policies, and the synthetic policies that they expand to.
 
-use super::ReplyFuture;
-use crate::{context::Ctx, error::HttpError, reply::Reply};
+use super::{ReplyFuture, undecodable};
+use crate::{context::Ctx, error::HttpError, handlers::common::json_reply, reply::Reply};
 use api::{encode as e, request};
 use bytes::Bytes;
 use types::{
@@ -26,25 +26,20 @@ pub(crate) fn template(ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
     let name = ctx.required_tail("Missing templated policy Name")?;
     let template = Template::of_name(name)
         .ok_or_else(|| HttpError::bad_request(format!("Invalid templated policy Name: {name}")))?;
-    let mut out = Vec::with_capacity(512);
-    e::template(&mut out, template);
-    Ok(Reply::json(out))
+    Ok(json_reply(|out| e::template(out, template)))
 }
 
 pub(crate) fn preview<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let name = ctx.required_tail("Missing templated policy Name")?;
-        let variable = request::template_variables(&body)
-            .map_err(|e| HttpError::bad_request(format!("Failed to decode request body: {e}")))?;
+        let variable = request::template_variables(&body).map_err(undecodable)?;
         let template = Template::of_name(name)
             .ok_or_else(|| HttpError::bad_request(format!("templated policy {name:?} does not exist")))?;
         template.check(&variable).map_err(|why| {
             HttpError::bad_request(format!("validation error for templated policy: {name:?}: {why}"))
         })?;
         let policy = synthetic_policy(template.rules(&variable), Vec::new());
-        let mut out = Vec::with_capacity(512);
-        e::acl_policy(&mut out, &policy);
-        Ok(Reply::json(out))
+        Ok(json_reply(|out| e::acl_policy(out, &policy)))
     })
 }
 

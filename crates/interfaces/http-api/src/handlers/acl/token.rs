@@ -7,7 +7,7 @@ use super::{
 use crate::{
     context::Ctx,
     error::HttpError,
-    handlers::read_back::or_submitted,
+    handlers::{common::json_reply, read_back::or_submitted},
     read::Read,
     reply::{MetaHeaders, Reply},
 };
@@ -36,9 +36,7 @@ fn with_meta(meta: QueryMeta, reply: Result<Reply, HttpError>) -> Reply {
 }
 
 fn reply_token(token: &AclToken) -> Reply {
-    let mut out = Vec::with_capacity(512);
-    e::acl_token(&mut out, token);
-    Reply::json(out)
+    json_reply(|out| e::acl_token(out, token))
 }
 
 pub(crate) fn bootstrap<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
@@ -55,9 +53,7 @@ pub(crate) fn bootstrap<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
         let submitted = AclToken::management(&accessor, &secret, BOOTSTRAP_DESCRIPTION);
         let read = stored(ctx, &secret, AclQuery::Token { accessor }).await;
         let token = or_submitted(read, AclAnswer::tokens, submitted);
-        let mut out = Vec::with_capacity(512);
-        e::bootstrap_token(&mut out, &token);
-        Ok(Reply::json(out))
+        Ok(json_reply(|out| e::bootstrap_token(out, &token)))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Whether a connection is allowed: `/v1/connect/intentions/check` and `/v1/agent/connect/authorize`.
 
-use super::{ReplyFuture, names::pair, options, unexpected};
+use super::{ReplyFuture, names::pair, plain_options, unexpected};
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use bytes::Bytes;
 use entries::{Decision, decide_for_peer};
@@ -23,7 +23,7 @@ async fn matched(
 ) -> Result<Option<Decision>, HttpError> {
     let names = [destination, source.1].map(Str::new).to_vec();
     let query = Query::Intentions { tenancy: tenancy.clone(), about: IntentionsAbout::Decision, names };
-    let answer = ctx.server.query.query(query, options(ctx, ctx.datacenter())).await?;
+    let answer = ctx.server.query.query(query, plain_options(ctx, ctx.datacenter())).await?;
     let QueryResult::ConfigEntries(found) = answer.result else { return Err(unexpected()) };
     // Older servers do not support this query and return all entries, so filter here.
     let own = |entry: &&ConfigEntry| entry.name == "*" || entry.name.eq_ignore_ascii_case(destination);
@@ -44,14 +44,15 @@ pub(in crate::handlers) fn allowed_by_default(ctx: &Ctx<'_>) -> bool {
 }
 
 async fn is_local(ctx: &Ctx<'_>, trust_domain: &str) -> Result<bool, HttpError> {
-    let answer = ctx.server.query.query(Query::CaRoots, options(ctx, ctx.datacenter())).await?;
+    let answer = ctx.server.query.query(Query::CaRoots, plain_options(ctx, ctx.datacenter())).await?;
     let QueryResult::CaRoots(roots) = answer.result else { return Err(unexpected()) };
     Ok(roots.trust_domain.eq_ignore_ascii_case(trust_domain))
 }
 
 async fn trust_bundles(ctx: &Ctx<'_>, partition: &str) -> Result<Vec<Arc<TrustBundle>>, HttpError> {
     let query = Query::Peering(PeeringQuery::TrustBundles { partition: Str::new(partition), service: None });
-    match ctx.server.query.query(query, options(ctx, ctx.datacenter())).await.map(|answer| answer.result) {
+    let answer = ctx.server.query.query(query, plain_options(ctx, ctx.datacenter())).await;
+    match answer.map(|answer| answer.result) {
         Ok(QueryResult::Peering(PeeringRows::TrustBundles(bundles))) => Ok(bundles),
         Ok(_) => Err(unexpected()),
         // A server too old to support this query has no peerings.

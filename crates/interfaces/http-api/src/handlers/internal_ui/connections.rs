@@ -6,7 +6,8 @@ use super::{
     graph::{Leaf, ServiceLocation},
     summary::Summary,
 };
-use api::encode::{self, Array, Object};
+use crate::handlers::common::array;
+use api::encode::{self, Object};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use types::{Str, names::fold, record::ServiceKind};
@@ -70,11 +71,9 @@ impl Connections {
         encode::string(o.dynamic("Protocol"), protocol);
         encode::bool(o.dynamic("TransparentProxy"), transparent);
         for (key, neighbours) in [("Upstreams", upstreams), ("Downstreams", downstreams)] {
-            let mut list = Array::open(o.dynamic(key));
-            for (name, (ends, reason)) in neighbours {
-                self.write_neighbour(list.item(), name, ends, reason);
-            }
-            list.close();
+            array(o.dynamic(key), neighbours, |out, (name, (ends, reason))| {
+                self.write_neighbour(out, name, ends, reason);
+            });
         }
         encode::bool(o.dynamic("FilteredByACLs"), self.filtered);
         o.close();
@@ -103,11 +102,9 @@ impl Connections {
         let mut out = Vec::new();
         let mut o = Object::open(&mut out);
         write_services(&mut o, &self.mesh.services);
-        let mut list = Array::open(o.dynamic("Calls"));
-        for (ends, connection) in &self.all {
-            self.write_call(list.item(), ends, connection);
-        }
-        list.close();
+        array(o.dynamic("Calls"), &self.all, |out, (ends, connection)| {
+            self.write_call(out, ends, connection);
+        });
         encode::bool(o.dynamic("DefaultAllow"), self.mesh.default_allow);
         if let Some(Json::Object(mut graph)) = graph {
             let edges = self.all.iter().flat_map(|(ends, connection)| self.edges(ends, connection));
@@ -165,9 +162,6 @@ impl Connections {
 
 /// Writes `Services`. Sidecars are folded into their services.
 pub(super) fn write_services(o: &mut Object<'_>, services: &BTreeMap<Str, Summary>) {
-    let mut list = Array::open(o.dynamic("Services"));
-    for summary in services.values().filter(|s| s.kind != ServiceKind::ConnectProxy) {
-        summary.write_short(list.item());
-    }
-    list.close();
+    let listed = services.values().filter(|s| s.kind != ServiceKind::ConnectProxy);
+    array(o.dynamic("Services"), listed, |out, summary| summary.write_short(out));
 }

@@ -4,11 +4,11 @@ use super::{ReplyFuture, instances};
 use crate::{
     context::Ctx,
     error::HttpError,
-    handlers::common::{ask, unexpected},
+    handlers::common::{array, ask, unexpected},
     options::{Family, peer, query_options},
     reply::Reply,
 };
-use api::encode::{Array, Object};
+use api::encode::Object;
 use bytes::Bytes;
 use types::{
     RequestError,
@@ -31,13 +31,9 @@ pub(crate) fn overview<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         };
         let mut out = Vec::new();
         let mut o = Object::open(&mut out);
-        let mut list = Array::open(o.dynamic("Nodes"));
-        write(&overview.nodes, "", list.item());
-        list.close();
+        array(o.dynamic("Nodes"), [&overview.nodes], |out, count| write(count, "", out));
         for (key, counts) in [("Services", &overview.services), ("Checks", &overview.checks)] {
-            let mut list = Array::open(o.dynamic(key));
-            counts.iter().for_each(|(name, count)| write(count, name, list.item()));
-            list.close();
+            array(o.dynamic(key), counts, |out, (name, count)| write(count, name, out));
         }
         o.close();
         Ok(Reply::json(out))

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        common::{ask, unexpected, with_meta},
+        common::{ask, failed, unexpected, with_meta},
         exports::{exports, imports},
     },
     ReplyFuture,
@@ -12,7 +12,6 @@ use crate::{
     context::Ctx,
     error::HttpError,
     options::{Family, peer, query_options},
-    reply::{MetaHeaders, Reply},
 };
 use api::encode::Array;
 use bytes::Bytes;
@@ -30,9 +29,7 @@ pub(crate) fn exported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let peer = peer(ctx);
         if peer.is_local() {
-            let mut refused = Reply::from(HttpError::internal("must provide PeerName"));
-            refused.meta = Some(MetaHeaders::FAILED);
-            return Ok(refused);
+            return Ok(failed(HttpError::internal("must provide PeerName")));
         }
         let options = QueryOptions { filter: None, ..query_options(ctx, Family::Other)? };
         let (all, meta) = exports(ctx, &options).await?;
