@@ -58,6 +58,27 @@ fn deprecation_warning(old: &str, new: &str) -> String {
     format!("The '{old}' field is deprecated. Use the '{new}' field instead.")
 }
 
+impl Settings {
+    /// Moves the value of `old` to `new`, or drops it if `new` is set. Returns whether `old` was set.
+    pub(crate) fn rename(&mut self, old: &str, new: &str) -> bool {
+        let Some(value) = self.take(old) else { return false };
+        if self.get(new).is_none() {
+            self.set(new, value);
+        }
+        true
+    }
+
+    /// Appends to the list at `path`, creating it if needed.
+    pub(crate) fn append(&mut self, path: &str, more: impl IntoIterator<Item = Value>) {
+        let mut list = match self.take(path) {
+            Some(Value::List(list)) => list,
+            _ => Vec::new(),
+        };
+        list.extend(more);
+        self.set(path, Value::List(list));
+    }
+}
+
 /// Rewrites one source's deprecated keys, and adds warnings.
 pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     let acl_datacenter = s.get("acl_datacenter").is_some();
@@ -65,11 +86,8 @@ pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     let flat_verify_incoming = s.get("verify_incoming").is_some();
     flat_tls_version(s, warnings);
     for (old, new) in MOVED {
-        if let Some(v) = s.take(old) {
+        if s.rename(old, new) {
             warnings.push(deprecation_warning(old, new));
-            if s.get(new).is_none() {
-                s.set(new, v);
-            }
         }
     }
     if acl_datacenter {
@@ -85,12 +103,7 @@ pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     for (old, new) in APPENDED {
         if let Some(Value::List(more)) = s.take(old) {
             warnings.push(deprecation_warning(old, new));
-            let mut list = match s.take(new) {
-                Some(Value::List(l)) => l,
-                _ => Vec::new(),
-            };
-            list.extend(more);
-            s.set(new, Value::List(list));
+            s.append(new, more);
         }
     }
     for (old, new) in AFTER_MERGE {
@@ -113,11 +126,7 @@ pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     if s.take("acl_enforce_version_8").is_some() {
         warnings.push("config key \"acl_enforce_version_8\" is deprecated and should be removed".to_owned());
     }
-    if let Some(v) = s.take("non_voting_server")
-        && s.get("read_replica").is_none()
-    {
-        s.set("read_replica", v);
-    }
+    s.rename("non_voting_server", "read_replica");
     one_service_block(s);
     walk(s, &mut String::new(), schema::TOP, warnings);
     if let Some(Value::List(services)) = s.get("services")
@@ -162,12 +171,7 @@ fn flat_tls_version(s: &mut Settings, warnings: &mut Vec<String>) {
 fn one_service_block(s: &mut Settings) {
     for (one, many) in [("service", "services"), ("check", "checks")] {
         let Some(block) = s.take(one) else { continue };
-        let mut list = match s.take(many) {
-            Some(Value::List(l)) => l,
-            _ => Vec::new(),
-        };
-        list.push(block);
-        s.set(many, Value::List(list));
+        s.append(many, [block]);
     }
 }
 
@@ -214,11 +218,7 @@ pub(crate) fn is_old(path: &str) -> bool {
 /// Rewrites the remaining deprecated keys after merging. The new key wins if any source set it.
 pub fn rewrite_merged(s: &mut Settings) {
     for (old, new) in AFTER_MERGE {
-        if let Some(v) = s.take(old)
-            && s.get(new).is_none()
-        {
-            s.set(new, v);
-        }
+        s.rename(old, new);
     }
 }
 

@@ -37,13 +37,8 @@ pub(crate) fn grpc_over_tls(s: &mut Settings, warnings: &mut Vec<String>) {
     if !has_certificate || s.get("ports.grpc_tls").is_some() {
         return;
     }
-    for (old, new) in [("ports.grpc", "ports.grpc_tls"), ("addresses.grpc", "addresses.grpc_tls")] {
-        if let Some(v) = s.take(old)
-            && s.get(new).is_none()
-        {
-            s.set(new, v);
-        }
-    }
+    s.rename("ports.grpc", "ports.grpc_tls");
+    s.rename("addresses.grpc", "addresses.grpc_tls");
     warnings.push(format!(
         "The 'ports.grpc' listener is served with TLS, as there is a certificate for it and 'ports.grpc_tls' is not set. Write 'ports.grpc_tls = {port}' instead, and 'ports.grpc' for a port without TLS."
     ));

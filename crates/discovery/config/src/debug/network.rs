@@ -1,10 +1,9 @@
 //! Address, timing, limit and response settings in `DebugConfig`.
 
-use super::{dur, hidden, port, rate, written};
-use crate::settings::{GossipTiming, ListenAddr, RequestLimitMode, RuntimeConfig};
+use super::{dur, port, rate, secret, written};
+use crate::settings::{GossipTiming, ListenAddr, RequestLimitMode, RuntimeConfig, redacted};
 use serde_json::{Map, Value as Json, json};
 use std::time::Duration;
-use types::SecretToken;
 
 fn listeners(list: &[ListenAddr]) -> Vec<String> {
     list.iter().map(ListenAddr::to_string).collect()
@@ -63,7 +62,7 @@ pub(super) fn timing(c: &RuntimeConfig) -> Json {
         "AdvertiseReconnectTimeout": dur(c.gossip.advertise_reconnect_timeout),
         "DisableCoordinates": c.gossip.disable_coordinates,
         "DisableKeyringFile": c.gossip.disable_keyring_file,
-        "EncryptKey": hide(&c.gossip.encrypt),
+        "EncryptKey": secret(&c.gossip.encrypt),
         "ReconnectTimeoutLAN": written(c, "reconnect_timeout", Duration::ZERO),
         "ReconnectTimeoutWAN": written(c, "reconnect_timeout_wan", Duration::ZERO),
         "RejoinAfterLeave": c.gossip.rejoin_after_leave,
@@ -73,13 +72,13 @@ pub(super) fn timing(c: &RuntimeConfig) -> Json {
             "EncryptVerifyIncoming": c.gossip.encrypt_verify_incoming,
             "EncryptVerifyOutgoing": c.gossip.encrypt_verify_outgoing,
         },
-        "RetryJoinLAN": join_targets(&c.join.lan),
-        "RetryJoinWAN": join_targets(&c.join.wan),
+        "RetryJoinLAN": redacted(&c.join.lan),
+        "RetryJoinWAN": redacted(&c.join.wan),
         "RetryJoinIntervalLAN": dur(c.join.interval_lan),
         "RetryJoinIntervalWAN": dur(c.join.interval_wan),
         "RetryJoinMaxAttemptsLAN": c.join.max_lan,
         "RetryJoinMaxAttemptsWAN": c.join.max_wan,
-        "PrimaryGateways": join_targets(&c.join.primary_gateways),
+        "PrimaryGateways": redacted(&c.join.primary_gateways),
         "PrimaryGatewaysInterval": dur(c.join.primary_gateways_interval),
     });
     if let Json::Object(out) = &mut out {
@@ -133,15 +132,6 @@ pub(super) fn consensus(c: &RuntimeConfig) -> Json {
         "SyncCoordinateIntervalMin": "15s",
         "SyncCoordinateRateTarget": 64,
     })
-}
-
-fn hide(t: &SecretToken) -> Json {
-    hidden(!t.is_empty())
-}
-
-/// Redacts join entries, because auto-join queries may hold credentials.
-fn join_targets(entries: &[types::Str]) -> Vec<String> {
-    entries.iter().map(|entry| crate::auto_join::redact(entry)).collect()
 }
 
 pub(super) fn answers(c: &RuntimeConfig) -> Json {

@@ -172,24 +172,20 @@ pub fn parse<S: AsRef<str>>(args: &[S]) -> Result<AgentFlags, FlagsError> {
 impl AgentFlags {
     fn apply(&mut self, flag: &Flag, value: &str) -> Result<(), FlagsError> {
         let name = || flag.name.to_owned();
+        let text = || Value::Text(Str::new(value));
+        let switch =
+            || boolean(value).ok_or_else(|| FlagsError::Bool { name: name(), value: value.to_owned() });
         match flag.kind {
-            FlagKind::Bool => {
-                let on = boolean(value)
-                    .ok_or_else(|| FlagsError::Bool { name: name(), value: value.to_owned() })?;
-                self.after_files.set(flag.key, Value::Bool(on));
-            }
-            FlagKind::Dev => {
-                self.dev = boolean(value)
-                    .ok_or_else(|| FlagsError::Bool { name: name(), value: value.to_owned() })?;
-            }
+            FlagKind::Bool => self.after_files.set(flag.key, Value::Bool(switch()?)),
+            FlagKind::Dev => self.dev = switch()?,
             FlagKind::Int => {
                 let n = integer(value)
                     .ok_or_else(|| FlagsError::Value { name: name(), value: value.to_owned() })?;
                 self.after_files.set(flag.key, Value::Int(n));
             }
-            FlagKind::Text => self.after_files.set(flag.key, Value::Text(Str::new(value))),
-            FlagKind::List => append(&mut self.before_files, flag.key, value),
-            FlagKind::ListAfterFiles => append(&mut self.after_files, flag.key, value),
+            FlagKind::Text => self.after_files.set(flag.key, text()),
+            FlagKind::List => self.before_files.append(flag.key, [text()]),
+            FlagKind::ListAfterFiles => self.after_files.append(flag.key, [text()]),
             FlagKind::Map => {
                 let (key, text) = value.split_once(':').unwrap_or((value, ""));
                 if !matches!(self.after_files.get(flag.key), Some(Value::Map(_))) {
@@ -215,15 +211,6 @@ impl AgentFlags {
         }
         Ok(())
     }
-}
-
-fn append(settings: &mut Settings, key: &str, value: &str) {
-    let mut list = match settings.take(key) {
-        Some(Value::List(l)) => l,
-        _ => Vec::new(),
-    };
-    list.push(Value::Text(Str::new(value)));
-    settings.set(key, Value::List(list));
 }
 
 fn boolean(text: &str) -> Option<bool> {

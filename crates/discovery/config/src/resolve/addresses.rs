@@ -208,12 +208,11 @@ fn detect(env: &Env<'_>, v6: bool) -> Result<IpAddr, ConfigError> {
     found.sort_unstable();
     found.dedup();
     let what = if v6 { "public IPv6" } else { "private IPv4" };
-    let many = if v6 { "public IPv6" } else { "private IPv4" };
     match found.as_slice() {
         [] => Err(rule(format!("No {what} address found"))),
         [one] => Ok(*one),
         _ => Err(rule(format!(
-            "Multiple {many} addresses found. Please configure one with 'bind' and/or 'advertise'."
+            "Multiple {what} addresses found. Please configure one with 'bind' and/or 'advertise'."
         ))),
     }
 }
@@ -260,17 +259,12 @@ pub(super) fn net(r: &Reader<'_>, env: &Env<'_>, server: bool) -> Result<NetSett
             own.iter().map(|p| p.at(port)).collect()
         }
     };
-    let dns_targets = listen("addresses.dns", ports.dns);
     let mut dns = Vec::new();
-    let mut dns_socket = false;
-    for listen_target in dns_targets {
-        match listen_target {
+    for target in listen("addresses.dns", ports.dns) {
+        match target {
             ListenAddr::Tcp(a) => dns.push(a),
-            ListenAddr::Unix(_) => dns_socket = true,
+            ListenAddr::Unix(_) => return Err(rule("DNS address cannot be a unix socket")),
         }
-    }
-    if dns_socket {
-        return Err(rule("DNS address cannot be a unix socket"));
     }
     let serf_lan = x.one("serf_lan").unwrap_or(bind);
     let serf_wan = x.one("serf_wan").unwrap_or(bind);

@@ -43,16 +43,8 @@ fn default_sinks(r: &Reader<'_>) -> Vec<AuditSink> {
 
 fn read(r: &Reader<'_>, name: &str, sink: &Settings) -> AuditSink {
     let key_path = |key: &str| format!("audit.sink[{}].{key}", crate::quote(name));
-    let text = |key: &str| match sink.get(key) {
-        Some(Value::Text(text)) => text.as_str(),
-        _ => "",
-    };
-    let int = |key: &str| match sink.get(key) {
-        Some(Value::Int(n)) => *n,
-        _ => 0,
-    };
     for (key, only) in [("type", "file"), ("format", "json"), ("delivery_guarantee", "best-effort")] {
-        let given = text(key);
+        let given = sink.text(key);
         if !given.is_empty() && !given.eq_ignore_ascii_case(only) {
             r.error(format!(
                 "{}: {} is unknown, only \"{only}\" is supported",
@@ -61,10 +53,10 @@ fn read(r: &Reader<'_>, name: &str, sink: &Settings) -> AuditSink {
             ));
         }
     }
-    if text("path").is_empty() {
+    if sink.text("path").is_empty() {
         r.error(format!("{}: must name a file", key_path("path")));
     }
-    let mode = match text("mode") {
+    let mode = match sink.text("mode") {
         "" => MODE,
         digits => u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o777).unwrap_or_else(|| {
             r.error(format!(
@@ -76,23 +68,23 @@ fn read(r: &Reader<'_>, name: &str, sink: &Settings) -> AuditSink {
         }),
     };
     let non_negative = |key: &str| {
-        u64::try_from(int(key)).unwrap_or_else(|_below| {
+        u64::try_from(sink.int(key)).unwrap_or_else(|_below| {
             r.error(format!(
                 "{}: cannot be {}. Must be greater than or equal to zero",
                 key_path(key),
-                int(key)
+                sink.int(key)
             ));
             0
         })
     };
     AuditSink {
-        path: text("path").into(),
+        path: sink.text("path").into(),
         mode,
-        rotate_duration: match text("rotate_duration") {
+        rotate_duration: match sink.text("rotate_duration") {
             "" => Duration::ZERO,
             given => r.parse_duration(&key_path("rotate_duration"), given),
         },
         rotate_bytes: non_negative("rotate_bytes"),
-        rotate_max_files: int("rotate_max_files"),
+        rotate_max_files: sink.int("rotate_max_files"),
     }
 }

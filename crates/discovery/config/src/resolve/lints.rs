@@ -13,10 +13,6 @@ use crate::{
 use std::{collections::BTreeSet, net::IpAddr};
 use types::validate;
 
-fn text<'a>(block: &'a Settings, key: &str) -> &'a str {
-    if let Some(Value::Text(text)) = block.get(key) { text } else { "" }
-}
-
 fn port_of(address: &str) -> Option<u16> {
     let (host, port) = address.rsplit_once(':')?;
     port.parse().ok().filter(|_| host.ends_with(']') || !host.contains(':'))
@@ -29,10 +25,10 @@ fn warn(r: &Reader<'_>, block: &Settings, key: &str, problem: &str) {
 pub(super) fn in_definitions(r: &Reader<'_>) {
     let mut ids = BTreeSet::new();
     for block in r.settings().blocks("services") {
-        let name = text(block, "name");
+        let name = block.text("name");
         let subject = format!("service {}", quote(name));
-        let id = Some(text(block, "id")).filter(|id| !id.is_empty()).unwrap_or(name);
-        if !ids.insert((text(block, "partition"), text(block, "namespace"), id)) {
+        let id = Some(block.text("id")).filter(|id| !id.is_empty()).unwrap_or(name);
+        if !ids.insert((block.text("partition"), block.text("namespace"), id)) {
             warn(
                 r,
                 block,
@@ -46,12 +42,12 @@ pub(super) fn in_definitions(r: &Reader<'_>) {
         }
     }
     for block in r.settings().blocks("checks") {
-        check(r, &format!("check {}", quote(text(block, "name"))), block);
+        check(r, &format!("check {}", quote(block.text("name"))), block);
     }
 }
 
 fn service(r: &Reader<'_>, subject: &str, block: &Settings) {
-    let address = text(block, "address");
+    let address = block.text("address");
     if address.contains("://") || port_of(address).is_some() {
         warn(
             r,
@@ -64,7 +60,7 @@ fn service(r: &Reader<'_>, subject: &str, block: &Settings) {
         warn(r, block, "port", &format!("{subject}: port should be from 0 to 65535"));
     }
     for upstream in
-        block.blocks("proxy.upstreams").filter(|upstream| text(upstream, "destination_name").is_empty())
+        block.blocks("proxy.upstreams").filter(|upstream| upstream.text("destination_name").is_empty())
     {
         warn(r, upstream, "destination_name", &format!("{subject}: an upstream needs destination_name"));
     }
@@ -74,7 +70,7 @@ fn service(r: &Reader<'_>, subject: &str, block: &Settings) {
 }
 
 fn check(r: &Reader<'_>, subject: &str, block: &Settings) {
-    let url = text(block, "http").to_ascii_lowercase();
+    let url = block.text("http").to_ascii_lowercase();
     if !url.is_empty() && !url.starts_with("http://") && !url.starts_with("https://") {
         warn(
             r,
@@ -84,13 +80,13 @@ fn check(r: &Reader<'_>, subject: &str, block: &Settings) {
         );
     }
     for key in ["tcp", "udp", "h2ping", "grpc"] {
-        let target = text(block, key);
+        let target = block.text(key);
         let address = if key == "grpc" { target.split('/').next().unwrap_or(target) } else { target };
         if !target.is_empty() && port_of(address).is_none() {
             warn(r, block, key, &format!("{subject}: {key} should be host:port, such as \"localhost:8080\""));
         }
     }
-    let status = text(block, "status");
+    let status = block.text("status");
     if validate::registration_status(status).is_err() {
         let hint = hint::one_of(status, &["passing", "warning", "critical"]);
         warn(r, block, "status", &format!("{subject}: status {} is unknown; {hint}", quote(status)));

@@ -177,3 +177,16 @@ pub(crate) fn invalid_duration(shown: &str, text: &str, e: &duration::DurationEr
 fn as_text(v: &Value) -> Option<&Str> {
     if let Value::Text(s) = v { Some(s) } else { None }
 }
+
+/// Accessors for the blocks of a list or map, which a [`Reader`] cannot address by path.
+impl Settings {
+    /// Returns the string at `path`, or `""` if it is unset.
+    pub(super) fn text(&self, path: &str) -> &str {
+        self.get(path).and_then(as_text).map_or("", Str::as_str)
+    }
+
+    /// Returns the integer at `path`, or 0 if it is unset.
+    pub(super) fn int(&self, path: &str) -> i64 {
+        if let Some(Value::Int(n)) = self.get(path) { *n } else { 0 }
+    }
+}

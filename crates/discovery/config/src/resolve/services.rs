@@ -45,16 +45,10 @@ impl<'a> Block<'a> {
         }
     }
     fn text(&self, path: &str) -> Str {
-        match self.get(path) {
-            Some(Value::Text(s)) => s.clone(),
-            _ => Str::default(),
-        }
+        Str::new(self.s.text(path))
     }
     fn int(&self, path: &str) -> i64 {
-        match self.get(path) {
-            Some(Value::Int(n)) => *n,
-            _ => 0,
-        }
+        self.s.int(path)
     }
     fn bool(&self, path: &str) -> bool {
         matches!(self.get(path), Some(Value::Bool(true)))

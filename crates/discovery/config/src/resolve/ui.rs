@@ -3,6 +3,7 @@
 use super::{ConfigError, Reader, names::is_lowercase_name, rule};
 use crate::{
     merge::Value,
+    quote,
     settings::{MetricsProxy, UiSettings},
 };
 use std::path::PathBuf;
@@ -26,13 +27,7 @@ pub(super) fn ui(r: &Reader<'_>) -> UiSettings {
         Some(Value::List(l)) => l
             .iter()
             .filter_map(|v| if let Value::Map(m) = v { Some(m) } else { None })
-            .map(|m| {
-                let text = |k: &str| match m.get(k) {
-                    Some(Value::Text(s)) => s.clone(),
-                    _ => Str::default(),
-                };
-                (text("name"), text("value"))
-            })
+            .map(|m| (Str::new(m.text("name")), Str::new(m.text("value"))))
             .collect(),
         _ => Vec::new(),
     };
@@ -53,22 +48,21 @@ pub(super) fn ui(r: &Reader<'_>) -> UiSettings {
 }
 
 pub(super) fn check(ui: &UiSettings) -> Result<(), ConfigError> {
-    let quoted = |s: &str| crate::quote(s);
     let path = ui.content_path.as_str();
     if !path.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'/')) {
         return Err(rule(format!(
             "ui-content-path can only contain alphanumeric, -, _, or /. received: {}",
-            quoted(path)
+            quote(path)
         )));
     }
     let inner = path.trim_matches('/');
     if inner.strip_prefix('v').is_some_and(|d| !d.is_empty() && d.bytes().all(|b| b.is_ascii_digit())) {
-        return Err(rule(format!("ui-content-path cannot have 'v[0-9]'. received: {}", quoted(path))));
+        return Err(rule(format!("ui-content-path cannot have 'v[0-9]'. received: {}", quote(path))));
     }
     if !is_lowercase_name(&ui.metrics_provider) {
         return Err(rule(format!(
             "ui_config.metrics_provider can only contain lowercase alphanumeric, - or _ characters. received: {}",
-            quoted(&ui.metrics_provider)
+            quote(&ui.metrics_provider)
         )));
     }
     let options = ui.metrics_provider_options_json.as_str();
@@ -76,34 +70,34 @@ pub(super) fn check(ui: &UiSettings) -> Result<(), ConfigError> {
     if !options.is_empty() && !is_object() {
         return Err(rule(format!(
             "ui_config.metrics_provider_options_json must be empty or a string containing a valid JSON object. received: {}",
-            quoted(options)
+            quote(options)
         )));
     }
     let base = ui.metrics_proxy.base_url.as_str();
     if !base.is_empty() && !is_web_url(base) {
         return Err(rule(format!(
             "ui_config.metrics_proxy.base_url must be a valid http or https URL. received: {}",
-            quoted(base)
+            quote(base)
         )));
     }
     if let Some(p) = ui.metrics_proxy.path_allowlist.iter().find(|p| !p.starts_with('/')) {
         return Err(rule(format!(
             "ui_config.metrics_proxy.path_allowlist: path {} is not an absolute path",
-            quoted(p)
+            quote(p)
         )));
     }
     for (name, url) in &ui.dashboard_url_templates {
         if !is_lowercase_name(name) {
             return Err(rule(format!(
                 "ui_config.dashboard_url_templates key names can only contain lowercase alphanumeric, - or _ characters. received: {}",
-                quoted(name)
+                quote(name)
             )));
         }
         if !is_web_url(url) {
             // For compatibility with Consul, the message quotes the metrics proxy's URL instead of the invalid URL.
             return Err(rule(format!(
                 "ui_config.dashboard_url_templates values must be a valid http or https URL. received: {}",
-                quoted(base)
+                quote(base)
             )));
         }
     }
