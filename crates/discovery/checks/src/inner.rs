@@ -196,7 +196,7 @@ impl Inner {
     }
 
     pub(crate) fn view(&self) -> Arc<RegistryView> {
-        self.views.get(self.revision.load(Ordering::Acquire), || Views::of(&self.registry.lock()))
+        self.views.get(self.revision.load(Ordering::Acquire), || RegistryView::of(&self.registry.lock()))
     }
 
     /// Records a probe result. The registry applies the success and failure thresholds.

@@ -19,7 +19,7 @@ pub(crate) struct RegistryView {
 }
 
 impl RegistryView {
-    fn of(r: &Registry) -> Self {
+    pub(crate) fn of(r: &Registry) -> Self {
         let mut services: BTreeMap<Tenancy, BTreeMap<Str, Arc<NodeService>>> = BTreeMap::new();
         for (k, s) in r.services() {
             services.entry(k.tenancy.clone()).or_default().insert(k.id.clone(), Arc::clone(&s.row));
@@ -58,21 +58,13 @@ pub(crate) struct Views(ArcSwap<RegistryView>);
 
 impl Views {
     /// Returns the snapshot for `revision`, calling `registry` only on a cache miss.
-    pub(crate) fn get(
-        &self,
-        revision: u64,
-        registry: impl FnOnce() -> Arc<RegistryView>,
-    ) -> Arc<RegistryView> {
+    pub(crate) fn get(&self, revision: u64, registry: impl FnOnce() -> RegistryView) -> Arc<RegistryView> {
         let view = self.0.load_full();
         if view.revision == Some(revision) {
             return view;
         }
-        let view = registry();
+        let view = Arc::new(registry());
         self.0.store(Arc::clone(&view));
         view
-    }
-
-    pub(crate) fn of(registry: &Registry) -> Arc<RegistryView> {
-        Arc::new(RegistryView::of(registry))
     }
 }

@@ -55,18 +55,11 @@ fn operand(o: &Operand, interfaces: &[IfAddr]) -> Result<Value, EvalError> {
         OperandKind::Bool(b) => Value::Bool(*b),
         OperandKind::Dot => Value::Addrs(interfaces.to_vec()),
         OperandKind::Group(p) => pipeline(p, interfaces)?,
-        OperandKind::Function(_) => {
-            let alone = Operand { offset: o.offset, kind: clone_function(&o.kind) };
+        OperandKind::Function(name) => {
+            let alone = Operand { offset: o.offset, kind: OperandKind::Function(name.clone()) };
             command(&Command { offset: o.offset, operands: vec![alone] }, None, interfaces)?
         }
     })
-}
-
-fn clone_function(kind: &OperandKind) -> OperandKind {
-    match kind {
-        OperandKind::Function(name) => OperandKind::Function(name.clone()),
-        _ => OperandKind::Dot,
-    }
 }
 
 fn command(c: &Command, piped: Option<Value>, interfaces: &[IfAddr]) -> Result<Value, EvalError> {
@@ -78,18 +71,17 @@ fn command(c: &Command, piped: Option<Value>, interfaces: &[IfAddr]) -> Result<V
         }
         return operand(first, interfaces);
     };
-    let mut args = Args { values: Vec::new(), at: 0, count: 0, name };
+    let mut args = Args { values: Vec::new(), at: 0, name };
     for o in rest {
         args.values.push((o.offset, format_operand(o), operand(o, interfaces)?));
     }
     if let Some(v) = piped {
         args.values.push((c.offset, format_command(c), v));
     }
-    args.count = args.values.len();
     call(&mut args, interfaces).map_err(|e| match e {
         CallError::Argument(failed) => failed,
         CallError::Count(want) => {
-            fail(format!("wrong number of args for {name}: want {want} got {}", args.count))
+            fail(format!("wrong number of args for {name}: want {want} got {}", args.values.len()))
         }
         CallError::Refused(what) => fail(format!("error calling {name}: {what}")),
     })
@@ -110,7 +102,6 @@ impl From<String> for CallError {
 struct Args<'a> {
     values: Vec<(usize, String, Value)>,
     at: usize,
-    count: usize,
     name: &'a str,
 }
 
