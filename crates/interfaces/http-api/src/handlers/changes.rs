@@ -1,6 +1,6 @@
 //! `/v1/changes/*`: what changed in a listing after an index. Not in Consul.
 
-use super::{health, kv};
+use super::{common::array, health, kv};
 use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
 use http::StatusCode;
 use std::sync::Arc;
@@ -70,23 +70,19 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
         QueryResult::ServiceHealth(rows) => api::encode::check_service_nodes(list, rows),
         _ => return read.unfit(response),
     }
-    row_ids(object.dynamic("Deleted"), &deleted);
+    array(object.dynamic("Deleted"), &deleted, row_id);
     object.close();
     Reply::json(out)
 }
 
-fn row_ids(out: &mut Vec<u8>, ids: &[RowId]) {
-    let mut list = api::encode::Array::open(out);
-    for id in ids {
-        match id {
-            RowId::Key(key) => api::encode::string(list.item(), key),
-            RowId::Instance { node, id } => {
-                let mut object = api::encode::Object::open(list.item());
-                api::encode::string(object.dynamic("Node"), node);
-                api::encode::string(object.dynamic("ServiceID"), id);
-                object.close();
-            }
+fn row_id(out: &mut Vec<u8>, id: &RowId) {
+    match id {
+        RowId::Key(key) => api::encode::string(out, key),
+        RowId::Instance { node, id } => {
+            let mut object = api::encode::Object::open(out);
+            api::encode::string(object.dynamic("Node"), node);
+            api::encode::string(object.dynamic("ServiceID"), id);
+            object.close();
         }
     }
-    list.close();
 }
