@@ -65,11 +65,7 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (mut seen, mut warnings) = (loaded.clone(), Warnings::default());
         let mut failure = None;
-        loop {
-            tokio::select! {
-                () = shutdown.wait() => return,
-                _ = ticks.tick() => {}
-            }
+        while shutdown.race(ticks.tick()).await.is_some() {
             let now = here.tls.fingerprint();
             // Reload only once the files stop changing, because the certificate and key are not written atomically.
             if now != loaded && now == seen && reload_files(&here.tls, &mut failure) {

@@ -90,9 +90,8 @@ pub(crate) fn start(base: &Arc<Base>, gossip: &GossipPools, gathered: Arc<Gather
             let random = every.mul_f64(rand::Rng::random_range(&mut jitter, 0.0..1.0));
             // Send the first update early, with jitter.
             let wait = if std::mem::take(&mut first) { random / 2 } else { every + random };
-            tokio::select! {
-                () = stop.wait() => return,
-                () = tokio::time::sleep(wait) => {}
+            if !stop.sleep(wait).await {
+                return;
             }
             send(&task_base, &members, &task_service).await;
         }
@@ -100,11 +99,7 @@ pub(crate) fn start(base: &Arc<Base>, gossip: &GossipPools, gathered: Arc<Gather
     if base.config.load().server {
         let (service, stop) = (service.clone(), base.tasks.shutdown().clone());
         base.tasks.spawn("coordinate batches", async move {
-            loop {
-                tokio::select! {
-                    () = stop.wait() => return,
-                    () = tokio::time::sleep(FLUSH_INTERVAL) => {}
-                }
+            while stop.sleep(FLUSH_INTERVAL).await {
                 write(&gathered, &service).await;
             }
         });

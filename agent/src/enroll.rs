@@ -76,10 +76,7 @@ impl CertRequester {
     fn start(self, seed: RngSeed, tasks: &Tasks) {
         let stop = tasks.shutdown().clone();
         tasks.spawn_critical("auto_encrypt", async move {
-            tokio::select! {
-                () = stop.wait() => {}
-                () = self.run(seed) => {}
-            }
+            stop.race(self.run(seed)).await;
         });
     }
 
@@ -205,11 +202,7 @@ fn trust(query: Arc<dyn Reader>, tls: Arc<Tls>, tasks: &Tasks) {
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
         // The watch reads this server's own state, so it needs no jitter.
         let mut roots = Follower::new(Query::CaRoots, options, ROOTS, 0);
-        loop {
-            let update = tokio::select! {
-                () = stop.wait() => return,
-                update = roots.next(&*query) => update,
-            };
+        while let Some(update) = stop.race(roots.next(&*query)).await {
             let why = match update {
                 Ok(Update {
                     changed: true,

@@ -172,13 +172,8 @@ pub(crate) fn start(
         events: events.clone(),
         remote_exec: RemoteExec::new(base.clone(), service.clone()),
     };
-    let shutdown = base.tasks.shutdown().clone();
-    base.tasks.spawn("user events", async move {
-        loop {
-            let received = tokio::select! {
-                () = shutdown.wait() => return,
-                received = arriving.recv() => match received { Some(received) => received, None => return },
-            };
+    base.tasks.spawn_cancellable("user events", async move {
+        while let Some(received) = arriving.recv().await {
             arrivals.take(received);
         }
     });

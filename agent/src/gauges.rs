@@ -277,24 +277,18 @@ pub(crate) fn start(gauges: &Arc<Gauges>) {
                 {
                     metrics.counter(name, &[]).incr();
                 }
-                tokio::select! {
-                    () = shutdown.wait() => return,
-                    changed = status.changed() => if changed.is_err() { return },
-                }
+                let Some(Ok(())) = shutdown.race(status.changed()).await else { return };
             }
         });
     }
     let config = config.load();
     if config.telemetry.enable_host_metrics {
         let disk = config.data_dir.as_deref().map_or_else(|| PathBuf::from("/"), PathBuf::from);
-        let (mut host, shutdown) = (HostMetrics::new(metrics, disk), tasks.shutdown().clone());
-        tasks.spawn("metrics of the host", async move {
+        let mut host = HostMetrics::new(metrics, disk);
+        tasks.spawn_cancellable("metrics of the host", async move {
             loop {
                 host.refresh();
-                tokio::select! {
-                    () = shutdown.wait() => return,
-                    () = tokio::time::sleep(HOST_PERIOD) => {}
-                }
+                tokio::time::sleep(HOST_PERIOD).await;
             }
         });
     }
@@ -305,11 +299,7 @@ pub(crate) fn start(gauges: &Arc<Gauges>) {
     tasks.spawn("metrics of parts", async move {
         let mut ticks = tokio::time::interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        loop {
-            tokio::select! {
-                () = shutdown.wait() => return,
-                _ = ticks.tick() => {}
-            }
+        while shutdown.race(ticks.tick()).await.is_some() {
             lan.read(&gauges.gossip.members.pool(), &gauges.gossip.members.partition_pools());
             if let Some((meter, pool)) = wan.as_ref().zip(gauges.gossip.wan.as_ref()) {
                 meter.read(pool, &[]);
@@ -326,11 +316,7 @@ pub(crate) fn dump_on_signal(gauges: &Arc<Gauges>) -> std::io::Result<()> {
     let (gauges, shutdown) = (gauges.clone(), gauges.base.tasks.shutdown().clone());
     let tasks = gauges.base.tasks.clone();
     tasks.spawn("metrics on demand", async move {
-        loop {
-            tokio::select! {
-                () = shutdown.wait() => return,
-                _ = signals.next() => {}
-            }
+        while shutdown.race(signals.next()).await.is_some() {
             gauges.sample();
             // If stderr is closed, there is nowhere to report the error.
             let _ = std::io::stderr().write_all(gauges.base.metrics.dump().as_bytes());

@@ -114,34 +114,24 @@ fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], 
     };
     let shutdown = base.tasks.shutdown().clone();
     let (config, mut rng) = (base.config.load_full(), base.world.seed.fork("retry join"));
-    base.tasks.spawn("retry join", async move {
-        let outcome = tokio::select! {
-            biased;
-            () = shutdown.wait() => return,
-            outcome = retry.run(pool, &shutdown, |occasion| joiner.join_all(occasion)) => outcome,
-        };
+    base.tasks.spawn_cancellable("retry join", async move {
+        let outcome = retry.run(pool, &shutdown, |occasion| joiner.join_all(occasion)).await;
         if let Err(error @ RetryJoinError::Exhausted(_)) = outcome {
             tracing::error!("{error}");
             shutdown.trigger();
             return;
         }
-        let keep = async {
-            match (pool, &joiner.gossip.wan) {
-                (gossip_driver::Pool::Wan, Some(wan)) => {
-                    let outage = Outage::new(wan.member_changes(), &mut rng);
-                    joiner.keep_datacenters(wan, &config.node, outage, interval).await;
-                }
-                _ if config.server => {}
-                _ => {
-                    let outage = Outage::new(joiner.gossip.members.changes(), &mut rng);
-                    joiner.keep_servers(&config.node.datacenter, outage, interval).await;
-                }
+
+        match (pool, &joiner.gossip.wan) {
+            (gossip_driver::Pool::Wan, Some(wan)) => {
+                let outage = Outage::new(wan.member_changes(), &mut rng);
+                joiner.keep_datacenters(wan, &config.node, outage, interval).await;
             }
-        };
-        tokio::select! {
-            biased;
-            () = shutdown.wait() => {}
-            () = keep => {}
+            _ if config.server => {}
+            _ => {
+                let outage = Outage::new(joiner.gossip.members.changes(), &mut rng);
+                joiner.keep_servers(&config.node.datacenter, outage, interval).await;
+            }
         }
     });
 }

@@ -67,13 +67,10 @@ pub(crate) async fn start(
     let local = LocalState::start(settings, files, ports)
         .await
         .map_err(|e| StartError::Setting(definitions::explain(&config, &e)))?;
-    let (state, shutdown) = (local.clone(), base.tasks.shutdown().clone());
-    base.tasks.spawn("sync on server join", async move {
-        loop {
-            tokio::select! {
-                () = shutdown.wait() => return,
-                Ok(()) = additions.changed() => state.server_added(),
-            }
+    let state = local.clone();
+    base.tasks.spawn_cancellable("sync on server join", async move {
+        while additions.changed().await.is_ok() {
+            state.server_added();
         }
     });
     Ok(local)

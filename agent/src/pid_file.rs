@@ -32,16 +32,14 @@ impl PidFile {
     /// If the first write of the PID file failed, retries it in the background until it succeeds.
     pub(crate) fn keep_trying(&mut self, tasks: &Tasks) {
         let Some(error) = self.failure.take() else { return };
-        let (path, shutdown, queue) = (self.path.clone(), tasks.shutdown().clone(), disk::Queue::default());
-        tasks.spawn("pid file", async move {
+        let path = self.path.clone();
+        tasks.spawn_cancellable("pid file", async move {
+            let queue = disk::Queue::default();
             let attempt = || {
                 let path = path.clone();
                 queue.run(move |_| write(&path))
             };
-            tokio::select! {
-                () = shutdown.wait() => {}
-                () = disk::retry(&path, &error, attempt) => {}
-            }
+            disk::retry(&path, &error, attempt).await;
         });
     }
 }

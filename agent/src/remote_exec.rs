@@ -82,14 +82,11 @@ impl RemoteExec {
             return;
         };
         tracing::info!(session = call.session, "remote execution started");
-        let (this, stop) = (self.clone(), self.base.tasks.shutdown().clone());
-        self.base.tasks.spawn("remote execution", async move {
-            tokio::select! {
-                () = stop.wait() => {}
-                done = run(&this, &call) => match done {
-                    Ok(code) => tracing::info!(session = call.session, code, "remote execution finished"),
-                    Err(error) => tracing::warn!(session = call.session, error, "remote execution failed"),
-                },
+        let this = self.clone();
+        self.base.tasks.spawn_cancellable("remote execution", async move {
+            match run(&this, &call).await {
+                Ok(code) => tracing::info!(session = call.session, code, "remote execution finished"),
+                Err(error) => tracing::warn!(session = call.session, error, "remote execution failed"),
             }
             drop(permit);
         });

@@ -87,10 +87,7 @@ fn log_leaders(base: &Base, raft: &RaftHandle) {
                 }
                 _ => {}
             }
-            tokio::select! {
-                () = shutdown.wait() => return,
-                changed = status.changed() => if changed.is_err() { return },
-            }
+            let Some(Ok(())) = shutdown.race(status.changed()).await else { return };
         }
     });
 }

@@ -74,8 +74,7 @@ pub(crate) fn discover_gateways(base: &Base, dialer: Arc<Dialer>) {
     // `federate` has already rejected invalid addresses.
     let fixed = fixed_gateways(&targets).unwrap_or_default();
     let host = Host::new(base.world.clock.clone()).with_metrics(&base.metrics);
-    let shutdown = base.tasks.shutdown().clone();
-    base.tasks.spawn("primary gateway discovery", async move {
+    base.tasks.spawn_cancellable("primary gateway discovery", async move {
         let publish = || {
             dialer.update(|gateways| {
                 let found = targets.sources.iter().flat_map(Source::addresses).map(|address| Endpoint {
@@ -90,7 +89,7 @@ pub(crate) fn discover_gateways(base: &Base, dialer: Arc<Dialer>) {
             !known.iter().any(|gateway| gateway.carries > 0 && gateway.candidate.tier != Tier::Configured)
         };
         let interval = config.join.primary_gateways_interval.max(DISCOVERY_INTERVAL_MIN);
-        let loops = join_all(targets.sources.iter().map(|source| async {
+        let loops = targets.sources.iter().map(|source| async {
             loop {
                 if needed() {
                     source.refresh(&host).await;
@@ -98,10 +97,7 @@ pub(crate) fn discover_gateways(base: &Base, dialer: Arc<Dialer>) {
                 }
                 tokio::time::sleep(interval).await;
             }
-        }));
-        tokio::select! {
-            () = shutdown.wait() => {}
-            _ = loops => {}
-        }
+        });
+        join_all(loops).await;
     });
 }

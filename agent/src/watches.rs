@@ -67,10 +67,7 @@ async fn run(api: Loopback, client: Client, watch: Watch, stop: Shutdown) {
             }
         }
     };
-    tokio::select! {
-        () = poll_loop => {}
-        () = stop.wait() => {}
-    }
+    stop.race(poll_loop).await;
 }
 
 async fn step(api: &Loopback, progress: &mut Progress) -> Result<Step, String> {

@@ -26,10 +26,7 @@ impl Shared {
         }
         let owner = self.clone();
         self.tasks.spawn("raft-admission", async move {
-            tokio::select! {
-                () = owner.request_admission(target, committed) => {}
-                () = owner.stop.wait() => {}
-            }
+            owner.stop.race(owner.request_admission(target, committed)).await;
             owner.disk_guard.end_request();
             // After a restart the log may already be complete, and no new entry would trigger the catch-up check. So run it now.
             let applied = index(owner.raft.metrics().borrow_watched().last_applied.as_ref());

@@ -185,10 +185,6 @@ impl Shared {
                 tokio::time::sleep(backoff.advance()).await;
             }
         };
-        tokio::select! {
-            biased;
-            () = self.stop.wait() => {}
-            () = work => {}
-        }
+        self.stop.race(work).await;
     }
 }

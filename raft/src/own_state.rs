@@ -24,13 +24,8 @@ pub(crate) fn start(shared: &Arc<Shared>) {
         let _ = shared.has_state.set(());
     }
     let owner = shared.clone();
-    shared.tasks.spawn("raft-state", async move {
-        tokio::select! {
-            biased;
-            () = owner.stop.wait() => {}
-            () = owner.tasks.shutdown().wait() => {}
-            _ = async { tokio::join!(catch_up(&owner), save_commit_index(&owner)) } => {}
-        }
+    shared.spawn("raft-state", async move {
+        tokio::join!(catch_up(&owner), save_commit_index(&owner));
     });
 }
 

@@ -12,7 +12,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Discards a restore whose agent has stopped sending. Its chunks would take memory and hold back snapshots until the leader changes.
 pub(crate) async fn discard_stalled(raft: RaftHandle, stop: Shutdown) {
     let mut seen = None;
-    while tokio::time::timeout(STALL_TIMEOUT, stop.wait()).await.is_err() {
+    while stop.sleep(STALL_TIMEOUT).await {
         let before = std::mem::replace(&mut seen, raft.state().restore_progress());
         if let Some((id, bytes)) = before.filter(|before| seen.as_ref() == Some(before)) {
             // This succeeds only on the leader.

@@ -119,14 +119,9 @@ impl Shared {
     }
     /// Spawns `task`, which is cancelled when Raft or the agent shuts down.
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let (stop, shutdown) = (self.stop.clone(), self.tasks.shutdown().clone());
-        self.tasks.spawn(name, async move {
-            tokio::select! {
-                biased;
-                () = stop.wait() => {}
-                () = shutdown.wait() => {}
-                () = task => {}
-            }
+        let stop = self.stop.clone();
+        self.tasks.spawn_cancellable(name, async move {
+            stop.race(task).await;
         });
     }
     /// The log clock's time, if this server is the leader and has applied all earlier terms.

@@ -26,10 +26,7 @@ impl Client {
     pub(crate) fn start_renewals(self, agent: &Arc<Agent>, pool: &Pool) {
         let (tasks, agent, pool) = (&agent.base.tasks, agent.clone(), pool.clone());
         tasks.spawn_critical("auto_config", async move {
-            tokio::select! {
-                () = agent.base.tasks.shutdown().wait() => {}
-                () = self.run(&agent, &pool) => {}
-            }
+            agent.base.tasks.shutdown().race(self.run(&agent, &pool)).await;
         });
     }
 

@@ -13,11 +13,7 @@ pub(crate) async fn watch(driver: Arc<Driver>) {
             yield_to_original(&driver).await;
         }
     };
-    tokio::select! {
-        biased;
-        () = driver.shutdown().wait() => {}
-        () = watching => {}
-    }
+    driver.shutdown().race(watching).await;
 }
 
 async fn yield_to_original(driver: &Driver) {

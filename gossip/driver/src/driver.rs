@@ -452,13 +452,8 @@ impl Driver {
         let Some(driver) = self.this.upgrade() else { return };
         self.tasks.spawn("gossip stream", async move {
             let Ok(_permit) = driver.streams_out.try_acquire() else { return };
-            let shutdown = driver.shutdown().clone();
             // Cancelling closes the stream, which the peer treats as a failed exchange.
-            tokio::select! {
-                biased;
-                () = shutdown.wait() => {}
-                () = work(driver.clone()) => {}
-            }
+            driver.shutdown().race(work(driver.clone())).await;
         });
     }
 

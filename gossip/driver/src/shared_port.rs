@@ -127,13 +127,7 @@ impl SharedPort {
 
     async fn receive(self, socket: Arc<dyn Datagram>, shutdown: Shutdown) {
         let mut buf = vec![0; 2048];
-        loop {
-            // Both branches are cancel safe.
-            let received = tokio::select! {
-                biased;
-                () = shutdown.wait() => return,
-                received = socket.recv_from(&mut buf) => received,
-            };
+        while let Some(received) = shutdown.race(socket.recv_from(&mut buf)).await {
             match received {
                 Ok((n, from)) if self.allows(from) => {
                     let (id, packet) = PoolId::split(&buf[..n]);
@@ -158,13 +152,7 @@ impl SharedPort {
     async fn accept(self, listener: Box<dyn Listener>, tasks: Tasks) {
         let unrouted = Arc::new(Semaphore::new(UNROUTED_MAX));
         let mut log = runtime::LogThrottle::default();
-        loop {
-            // Accepting is cancel safe.
-            let accepted = tokio::select! {
-                biased;
-                () = tasks.shutdown().wait() => return,
-                accepted = listener.accept() => accepted,
-            };
+        while let Some(accepted) = tasks.shutdown().race(listener.accept()).await {
             let (mut stream, from) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -182,14 +170,10 @@ impl SharedPort {
                 self.count(|c| c.dropped_full += 1);
                 continue;
             };
-            let (port, shutdown) = (self.clone(), tasks.shutdown().clone());
-            tasks.spawn("gossip stream", async move {
+            let port = self.clone();
+            tasks.spawn_cancellable("gossip stream", async move {
                 // On shutdown or timeout, the partly served stream is dropped, which closes it.
-                let served = tokio::select! {
-                    biased;
-                    () = shutdown.wait() => return,
-                    served = timeout_at(Instant::now() + STREAM_LIMIT, port.serve(&mut *stream, slot)) => served,
-                };
+                let served = timeout_at(Instant::now() + STREAM_LIMIT, port.serve(&mut *stream, slot)).await;
                 match served {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => tracing::warn!(%from, %error, "gossip stream refused"),

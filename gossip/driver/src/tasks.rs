@@ -29,14 +29,8 @@ pub(crate) async fn send(
     socket: Arc<dyn Datagram>,
     mut packets: mpsc::Receiver<(SocketAddr, Vec<u8>)>,
 ) {
-    loop {
-        // Queued packets are discarded on shutdown.
-        let packet = tokio::select! {
-            biased;
-            () = driver.shutdown().wait() => return,
-            packet = packets.recv() => packet,
-        };
-        let Some((to, bytes)) = packet else { return };
+    // Queued packets are discarded on shutdown.
+    while let Some(Some((to, bytes))) = driver.shutdown().race(packets.recv()).await {
         if let Err(error) = socket.send_to(&bytes, to).await {
             tracing::debug!(%to, %error, "sending failed");
         }
@@ -81,11 +75,7 @@ pub(crate) async fn persist(
         };
         if !ending {
             let wait = SNAPSHOT_AFTER_EACH * written.members.len() as u32;
-            tokio::select! {
-                biased;
-                () = driver.shutdown().wait() => {}
-                () = tokio::time::sleep(wait.clamp(SNAPSHOT_AFTER, SNAPSHOT_AFTER_MAX)) => {}
-            }
+            driver.shutdown().sleep(wait.clamp(SNAPSHOT_AFTER, SNAPSHOT_AFTER_MAX)).await;
             changes.mark_unchanged();
         }
         let mut snapshot = driver.snapshot();
@@ -132,20 +122,14 @@ pub(crate) async fn save_keys(driver: Arc<Driver>, path: PathBuf) {
             }
         }
     };
-    tokio::select! {
-        biased;
-        () = driver.shutdown().wait() => {}
-        () = saving => {}
-    }
+    driver.shutdown().race(saving).await;
 }
 
 /// Passes the cluster ID to the gossip state machine once this server's cluster has agreed on it.
 pub(crate) async fn await_cluster(driver: Arc<Driver>, mut cluster: watch::Receiver<Option<ClusterId>>) {
     let agreed = async { cluster.wait_for(Option::is_some).await.ok().and_then(|id| *id) };
-    tokio::select! {
-        biased;
-        () = driver.shutdown().wait() => {}
-        Some(id) = agreed => driver.with_core(|core, now| core.set_cluster(now, id)),
+    if let Some(Some(id)) = driver.shutdown().race(agreed).await {
+        driver.with_core(|core, now| core.set_cluster(now, id));
     }
 }
 
@@ -169,10 +153,8 @@ pub(crate) async fn rejoin(driver: Arc<Driver>, former: Vec<Former>) {
                 Err(error) => tracing::debug!(cluster, %to, %error, "former member cannot be reached"),
             }
         }
-        tokio::select! {
-            biased;
-            () = driver.shutdown().wait() => return,
-            () = tokio::time::sleep(backoff.advance()) => {}
+        if !driver.shutdown().sleep(backoff.advance()).await {
+            return;
         }
     }
 }

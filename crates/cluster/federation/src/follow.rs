@@ -20,11 +20,7 @@ pub fn follow(dialer: Arc<Dialer>, query: Arc<dyn Reader>, tasks: &Tasks) {
     tasks.spawn_critical("federation gateways", async move {
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
         let mut follower = Follower::new(Query::FederationStates, options, PACE, 0);
-        loop {
-            let update = tokio::select! {
-                () = shutdown.wait() => return,
-                update = follower.next(&*query) => update,
-            };
+        while let Some(update) = shutdown.race(follower.next(&*query)).await {
             let states = match update.map(|update| update.response.result) {
                 Ok(QueryResult::FederationStates(states)) => states,
                 Ok(_) => Vec::new(),

@@ -68,14 +68,9 @@ impl Lanes {
         // Cannot fail, because the queue is new.
         let _sent = tx.try_send(packet);
         open.insert(target.clone(), tx);
-        let (this, shutdown) = (self.clone(), self.tasks.shutdown().clone());
-        self.tasks.spawn("gossip tunnel", async move {
-            // Cancellation only loses packets, which gossip tolerates.
-            tokio::select! {
-                () = shutdown.wait() => {}
-                () = this.run(&target, rx) => {}
-            }
-        });
+        let this = self.clone();
+        // Cancellation only loses packets, which gossip tolerates.
+        self.tasks.spawn_cancellable("gossip tunnel", async move { this.run(&target, rx).await });
     }
 
     async fn run(&self, target: &Target, mut queue: mpsc::Receiver<Bytes>) {

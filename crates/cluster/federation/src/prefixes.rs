@@ -102,11 +102,7 @@ fn start(settings: &Settings, deps: &Deps, row: ReplicaPrefix) -> Running {
     };
     let (status, stop) = (running.status.clone(), running.stop.clone());
     deps.tasks.spawn("prefix replication", async move {
-        tokio::select! {
-            biased;
-            () = stop.wait() => {}
-            () = replicator.run(poller, &status) => {}
-        }
+        stop.race(replicator.run(poller, &status)).await;
     });
     running
 }

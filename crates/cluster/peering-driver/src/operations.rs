@@ -36,11 +36,8 @@ pub(crate) async fn handle(
             // Run in a separate task, so that cancelling the request cannot lose the stream secret or skip rolling back the peering
             // record.
             let (shared, (done, result)) = (context.clone(), oneshot::channel());
-            context.deps.tasks.spawn("establish peering", async move {
-                tokio::select! {
-                    result = establish(&shared, local, &token) => drop(done.send(result)),
-                    () = shared.deps.tasks.shutdown().wait() => {}
-                }
+            context.deps.tasks.spawn_cancellable("establish peering", async move {
+                drop(done.send(establish(&shared, local, &token).await));
             });
             result.await.unwrap_or(Err(RequestError::Unknown)).map(|()| PeeringAnswer::Done)
         }

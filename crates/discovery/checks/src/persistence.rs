@@ -165,10 +165,7 @@ impl Persistence {
                 self.dirtied.notified().await;
                 tokio::time::sleep(disk::RETRY_INTERVAL).await;
             };
-            tokio::select! {
-                () = shutdown.wait() => {}
-                () = due => {}
-            }
+            shutdown.race(due).await;
             let dirty = self.ledger.lock().dirty.keys().cloned().collect();
             self.flush(inner, dirty).await;
             let mut ledger = self.ledger.lock();

@@ -324,11 +324,7 @@ impl Leaves {
         let stop = self.deps.tasks.shutdown().clone();
         let seed = self.rng.lock().random();
         let mut roots = Follower::new(Query::CaRoots, QueryOptions::default(), ROOTS, seed);
-        loop {
-            let update = tokio::select! {
-                () = stop.wait() => return,
-                update = roots.next(&*self.deps.query) => update,
-            };
+        while let Some(update) = stop.race(roots.next(&*self.deps.query)).await {
             match update.map(|update| update.response.result) {
                 Ok(QueryResult::CaRoots(roots)) => {
                     if let Some(active) = roots.roots.into_iter().find(|r| r.active) {

@@ -98,13 +98,7 @@ impl PeeringLeaf {
 
     /// Starts the task that asks `leader` to sign the peering certificate when the CA provider is Vault.
     pub fn start(self: Arc<Self>, leader: Arc<dyn rpc::Authority>, tasks: &Tasks) {
-        let stop = tasks.shutdown().clone();
-        tasks.spawn("peering certificate", async move {
-            tokio::select! {
-                () = stop.wait() => {}
-                () = self.keep_signed(&*leader) => {}
-            }
-        });
+        tasks.spawn_cancellable("peering certificate", async move { self.keep_signed(&*leader).await });
     }
 
     async fn keep_signed(&self, leader: &dyn rpc::Authority) {

@@ -137,11 +137,7 @@ impl Sink {
         let mut link: Option<(Link, Instant)> = None;
         let (mut backoff, mut next_try, mut warned) = (BACKOFF, Instant::now(), false);
         loop {
-            let last = tokio::select! {
-                () = shutdown.wait() => true,
-                // `sleep` is cancel safe.
-                () = tokio::time::sleep(FLUSH) => false,
-            };
+            let last = !shutdown.sleep(FLUSH).await;
             let stale = |opened: &Instant| self.target.is_looked_up() && opened.elapsed() > RESOLVE_INTERVAL;
             if link.as_ref().is_none_or(|(_, opened)| stale(opened)) && Instant::now() >= next_try {
                 match Link::open(&self.target, &*net, TIMEOUT).await {

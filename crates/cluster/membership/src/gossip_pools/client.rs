@@ -69,13 +69,8 @@ impl PartitionClient {
         members.attach(&own, pool_events, &tasks);
         let (fallback, targets) = Default::default();
         let this = Arc::new(Self { lan, members: members.clone(), own, observer, fallback, targets });
-        let (client, stop) = (this.clone(), tasks.shutdown().clone());
-        tasks.spawn("partition pool", async move {
-            tokio::select! {
-                () = stop.wait() => {}
-                () = client.run() => {}
-            }
-        });
+        let client = this.clone();
+        tasks.spawn_cancellable("partition pool", async move { client.run().await });
         Ok((this, members, events))
     }
 

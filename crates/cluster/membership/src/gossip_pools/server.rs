@@ -68,10 +68,7 @@ pub(super) fn start(
     let default = watch::Sender::default();
     let pools = Pools { lan, members, partitions_dir, raft, default, current: BTreeMap::new(), keys: None };
     tasks.spawn_critical("partition pools", async move {
-        tokio::select! {
-            () = stop.wait() => {}
-            () = pools.run(state) => {}
-        }
+        stop.race(pools.run(state)).await;
     });
 }
 

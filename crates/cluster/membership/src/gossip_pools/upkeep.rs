@@ -75,13 +75,7 @@ pub(super) struct Upkeep {
 
 impl Upkeep {
     pub(super) fn start(self, default: watch::Receiver<DefaultPool>, tasks: &Tasks) {
-        let stop = tasks.shutdown().clone();
-        tasks.spawn("partition pool", async move {
-            tokio::select! {
-                () = stop.wait() => {}
-                () = self.run(default) => {}
-            }
-        });
+        tasks.spawn_cancellable("partition pool", async move { self.run(default).await });
     }
 
     fn partition(&self) -> &str {

@@ -181,13 +181,8 @@ impl Members {
         let (this, pool, stop) = (self.clone(), pool.clone(), tasks.shutdown().clone());
         tasks.spawn("pool events", async move {
             let partition = pool.partition().unwrap_or_default();
-            loop {
-                tokio::select! {
-                    () = stop.wait() => return,
-                    Some(event) = events.recv() => {
-                        this.pass_on(&pool, Some(event).filter(|e| admit(partition, e.member()))).await;
-                    }
-                }
+            while let Some(Some(event)) = stop.race(events.recv()).await {
+                this.pass_on(&pool, Some(event).filter(|e| admit(partition, e.member()))).await;
             }
         });
     }

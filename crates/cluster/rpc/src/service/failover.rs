@@ -118,11 +118,7 @@ impl Service {
     /// Until `shutdown`, checks for a lost leader on this server and on each server that has blocked queries.
     pub fn check_servers(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = shutdown.wait() => {}
-                _ = async { tokio::join!(self.check_own_contact(), self.check_others()) } => {}
-            }
+            shutdown.race(async { tokio::join!(self.check_own_contact(), self.check_others()) }).await;
         })
     }
 

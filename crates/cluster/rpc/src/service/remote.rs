@@ -107,11 +107,7 @@ impl Service {
     pub fn probe_datacenters(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut regular = Instant::now() + PROBE_INTERVAL;
-            loop {
-                tokio::select! {
-                    () = shutdown.wait() => return,
-                    () = tokio::time::sleep(FAST_PROBE_INTERVAL) => {}
-                }
+            while shutdown.sleep(FAST_PROBE_INTERVAL).await {
                 let all = Instant::now() >= regular;
                 if all {
                     regular = Instant::now() + PROBE_INTERVAL;
@@ -124,10 +120,7 @@ impl Service {
                         probes.spawn(async move { this.probe(&remote).await });
                     }
                 }
-                tokio::select! {
-                    () = shutdown.wait() => return,
-                    _ = probes.join_all() => {}
-                }
+                shutdown.race(probes.join_all()).await;
             }
         })
     }

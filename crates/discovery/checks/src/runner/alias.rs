@@ -5,7 +5,7 @@ use local::{Key, Touched};
 use parking_lot::Mutex;
 use poll::Backoff;
 use std::{collections::BTreeMap, time::Duration};
-use tokio::{sync::watch, time::sleep};
+use tokio::sync::watch;
 use types::{
     query::{Query, QueryOptions, QueryResult},
     record::{
@@ -66,17 +66,9 @@ async fn local(run: &Run, service: &Key) {
         if let Some((status, output)) = local_status(run, service) {
             run.inner.set_status(&run.key, status, &output);
         }
-        tokio::select! {
-            () = run.stop.wait() => return,
-            ended = changed.changed() => {
-                if ended.is_err() {
-                    return;
-                }
-            }
-        }
-        tokio::select! {
-            () = run.stop.wait() => return,
-            () = sleep(DEBOUNCE) => {}
+        let Some(Ok(())) = run.stop.race(changed.changed()).await else { return };
+        if !run.stop.sleep(DEBOUNCE).await {
+            return;
         }
     }
 }
@@ -126,12 +118,7 @@ fn worst<'a>(rows: impl Iterator<Item = &'a HealthCheck>) -> (&'static str, Stri
 async fn remote(run: Run) {
     let mut index = 0;
     let mut backoff = BACKOFF;
-    loop {
-        let request = query_status(&run, index);
-        let answer = tokio::select! {
-            () = run.stop.wait() => return,
-            answer = request => answer,
-        };
+    while let Some(answer) = run.stop.race(query_status(&run, index)).await {
         match answer {
             Ok((new, status, output)) => {
                 // Reset the index if it went backwards, which means that the servers' state was replaced.
@@ -150,9 +137,8 @@ async fn remote(run: Run) {
             }
         }
         let pause = backoff.advance().mul_f64(0.5 + run.inner.jitter());
-        tokio::select! {
-            () = run.stop.wait() => return,
-            () = sleep(pause) => {}
+        if !run.stop.sleep(pause).await {
+            return;
         }
     }
 }

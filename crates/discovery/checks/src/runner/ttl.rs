@@ -22,14 +22,7 @@ pub(super) async fn run(run: Run, mut deadline: watch::Receiver<Instant>) {
         }
         expire(&run);
         // The check stays expired until the next report.
-        tokio::select! {
-            () = run.stop.wait() => return,
-            changed = deadline.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-            }
-        }
+        let Some(Ok(())) = run.stop.race(deadline.changed()).await else { return };
     }
 }
 

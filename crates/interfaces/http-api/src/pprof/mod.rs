@@ -82,10 +82,7 @@ const INDEX: &str = "heap       resident memory by type\n\
 /// Sleeps for `seconds` or until shutdown, and returns the elapsed time.
 async fn pause(seconds: u64, stop: &Shutdown) -> Duration {
     let start = tokio::time::Instant::now();
-    tokio::select! {
-        () = tokio::time::sleep(Duration::from_secs(seconds)) => {}
-        () = stop.wait() => {}
-    }
+    stop.sleep(Duration::from_secs(seconds)).await;
     start.elapsed()
 }
 

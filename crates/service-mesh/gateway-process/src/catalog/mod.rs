@@ -176,10 +176,7 @@ impl CatalogWatcher {
             self.running.insert(read, stop.clone());
             self.tasks.spawn("catalog watch", async move {
                 // Cancelling a watch loses nothing, because a new watch fetches the full result.
-                tokio::select! {
-                    () = stop.wait() => {}
-                    () = watch.run() => {}
-                }
+                stop.race(watch.run()).await;
             });
         }
     }
