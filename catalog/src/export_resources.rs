@@ -73,7 +73,7 @@ impl Store {
         let (owner, stored) = (&entry.tenancy, self.stored_exports(&entry.tenancy));
         let is_due = stored.rows.is_empty()
             && ExportSet::open(owner, &stored).is_ok_and(|set| !set.rows().is_empty())
-            && stored.entry.is_some_and(|old| !old.says_the_same(entry))
+            && stored.entry.is_some_and(|old| !old.has_same_content(entry))
             && self.dry_run(&command.clone().renewed()) == CommandResponse::Bool(true);
         let (partition, change) = (Str::new(owner.partition()), ExportChange::Convert);
         is_due
@@ -159,7 +159,7 @@ impl Store {
             Err(damaged) => return CommandResponse::Refused(text(damaged)),
         };
         let (rows, entry) = (set.rows(), set.into_entry());
-        if rows == stored.rows && stored.entry.as_ref().is_some_and(|old| old.says_the_same(&entry)) {
+        if rows == stored.rows && stored.entry.as_ref().is_some_and(|old| old.has_same_content(&entry)) {
             return CommandResponse::Bool(true);
         }
         if cas.is_some_and(|cas| cas != stored.entry.map_or(0, |old| old.index.modify)) {

@@ -134,7 +134,7 @@ impl EntryTable {
     ) -> CommandResponse {
         let key = entry.key();
         let old = self.rows.get(&key);
-        if old.is_some_and(|o| o.says_the_same(entry)) {
+        if old.is_some_and(|o| o.has_same_content(entry)) {
             return CommandResponse::Bool(true);
         }
         if cas.is_some_and(|cas| cas != old.map_or(0, |o| o.index.modify)) {
@@ -197,7 +197,7 @@ impl EntryTable {
     pub fn put(&mut self, index: u64, entry: &ConfigEntry, changes: &mut ChangeSet) {
         let key = entry.key();
         let old = self.rows.get(&key);
-        if old.is_some_and(|o| o.says_the_same(entry)) {
+        if old.is_some_and(|o| o.has_same_content(entry)) {
             return;
         }
         let mut entry = entry.clone();

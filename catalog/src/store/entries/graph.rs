@@ -185,7 +185,7 @@ fn all_services(view: &View<'_>, owner: &Tenancy, table: &EntryTable) -> BTreeSe
 
 /// Resolves a gateway's reference to a service. Returns `None` for an explicit namespace or partition if `view` has only one tenancy.
 fn resolve_service(view: &View<'_>, owner: &Tenancy, service: &ServiceRef) -> Option<ServiceKey> {
-    let is_visible = !(view.is_alone() && service.names_its_owner());
+    let is_visible = !(view.is_alone() && service.has_explicit_tenancy());
     is_visible.then(|| (view.owner(owner, &service.namespace, &service.partition), fold(service)))
 }
 

@@ -227,12 +227,14 @@ impl ConfigEntry {
         if self.body.has_added_fields()
             || self.uses_traffic_policy()
             || self.uses_sameness_groups()
-            || self.references().any(ResourceReference::names_its_owner)
+            || self.references().any(ResourceReference::has_explicit_tenancy)
         {
             return 3;
         }
         let with_owner = match &self.body {
-            EntryBody::ServiceIntentions(body) => body.sources.iter().any(IntentionSource::names_its_owner),
+            EntryBody::ServiceIntentions(body) => {
+                body.sources.iter().any(IntentionSource::has_explicit_tenancy)
+            }
             EntryBody::ServiceDefaults(_)
             | EntryBody::ProxyDefaults(_)
             | EntryBody::Mesh(_)
@@ -250,7 +252,7 @@ impl ConfigEntry {
             | EntryBody::TcpRoute(_)
             | EntryBody::InlineCertificate(_)
             | EntryBody::RequestLimit(_)
-            | EntryBody::FileSystemCertificate(_) => self.services().any(ServiceRef::names_its_owner),
+            | EntryBody::FileSystemCertificate(_) => self.services().any(ServiceRef::has_explicit_tenancy),
         };
         self.kind().format().max(if with_owner { 2 } else { FIRST })
     }
@@ -360,7 +362,7 @@ impl ConfigEntry {
             | EntryBody::TcpRoute(_)
             | EntryBody::InlineCertificate(_)
             | EntryBody::RequestLimit(_)
-            | EntryBody::FileSystemCertificate(_) => self.services().any(ServiceRef::names_its_owner),
+            | EntryBody::FileSystemCertificate(_) => self.services().any(ServiceRef::has_explicit_tenancy),
         };
         names || !self.tenancy.is_default()
     }
@@ -369,7 +371,7 @@ impl ConfigEntry {
         EntryKey::new(self.kind(), &self.name)
     }
     /// Whether two entries are equal, ignoring their Raft indexes.
-    pub fn says_the_same(&self, other: &Self) -> bool {
+    pub fn has_same_content(&self, other: &Self) -> bool {
         self.name == other.name
             && self.meta == other.meta
             && self.body == other.body

@@ -84,7 +84,7 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     let ours: BTreeMap<_, _> = local.iter().filter(|e| is_shared(e)).map(|e| (place(e), e)).collect();
     let set: Vec<ConfigEntry> = theirs
         .iter()
-        .filter(|(place, e)| ours.get(*place).is_none_or(|o| !o.says_the_same(e)))
+        .filter(|(place, e)| ours.get(*place).is_none_or(|o| !o.has_same_content(e)))
         .map(|(_, e)| ConfigEntry::clone(e))
         .collect();
     let delete: Vec<_> = ours.keys().filter(|place| !theirs.contains_key(*place)).cloned().collect();

@@ -43,7 +43,7 @@ impl ResourceReference {
     }
 
     /// Whether the reference has an explicit tenancy, which needs format 3.
-    pub fn names_its_owner(&self) -> bool {
+    pub fn has_explicit_tenancy(&self) -> bool {
         !(self.namespace.is_empty() && self.partition.is_empty())
     }
 }

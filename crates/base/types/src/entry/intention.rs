@@ -139,7 +139,7 @@ impl IntentionSource {
     }
 
     /// Whether the source has an explicit tenancy, which the first release does not support.
-    pub fn names_its_owner(&self) -> bool {
+    pub fn has_explicit_tenancy(&self) -> bool {
         !(self.namespace.is_empty() && self.partition.is_empty())
     }
 }

@@ -22,7 +22,7 @@ impl ServiceRef {
     }
 
     /// Whether the reference has an explicit tenancy, which the first release does not support.
-    pub fn names_its_owner(&self) -> bool {
+    pub fn has_explicit_tenancy(&self) -> bool {
         !(self.namespace.is_empty() && self.partition.is_empty())
     }
 
@@ -100,7 +100,7 @@ impl fmt::Display for ServiceRef {
         if !self.partition.is_empty() {
             write!(f, "{}/", self.partition)?;
         }
-        if self.names_its_owner() {
+        if self.has_explicit_tenancy() {
             let namespace = if self.namespace.is_empty() { "default" } else { &self.namespace };
             write!(f, "{namespace}/")?;
         }
@@ -143,7 +143,7 @@ mod tests {
             let bytes = codec::encode(&service).unwrap();
             assert_eq!(codec::decode::<ServiceRef>(&bytes).unwrap(), service);
             let plain = codec::encode(&Str::new("web")).unwrap();
-            assert_eq!(bytes == plain, !service.names_its_owner(), "{service:?}");
+            assert_eq!(bytes == plain, !service.has_explicit_tenancy(), "{service:?}");
         }
     }
 }

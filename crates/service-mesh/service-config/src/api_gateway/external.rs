@@ -19,7 +19,7 @@ impl<'a> Externals<'a> {
 
     /// Looks up the external service that a backend or mirror refers to. A reference with a namespace always means a mesh service.
     pub fn get(&self, service: &ServiceRef) -> Option<&'a ExternalService> {
-        self.0.get(&fold(service)).copied().filter(|_| !service.names_its_owner())
+        self.0.get(&fold(service)).copied().filter(|_| !service.has_explicit_tenancy())
     }
 }
 

@@ -180,7 +180,7 @@ fn an_older_agent_deletes_the_last_export_resource() -> Result<()> {
                 assert_eq!(client.call("PUT", RESOURCE, &body.to_string()).status, 200);
             }
         }
-        assert!(stored()?.says_the_same(&without), "{:?}", stored());
+        assert!(stored()?.has_same_content(&without), "{:?}", stored());
     }
     Ok(())
 }

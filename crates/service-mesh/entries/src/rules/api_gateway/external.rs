@@ -29,7 +29,7 @@ pub(super) fn check<'a>(
     for (service, port) in ports.filter(|(_, port)| *port != 0) {
         let field_path = || format!("Port of service {}", quote(service));
         ensure(port <= 65_535, || format!("{} must be between 1 and 65535", field_path()))?;
-        ensure(service.names_its_owner() || !names.contains(&service.to_ascii_lowercase()), || {
+        ensure(service.has_explicit_tenancy() || !names.contains(&service.to_ascii_lowercase()), || {
             format!("{} does not apply to an external service: its Addresses have the port", field_path())
         })?;
     }
