@@ -72,7 +72,7 @@ async fn serve(sandboxes: &mut Sandboxes, mut installer: Option<&mut Installer>)
     let mut scans = None;
     let mut checks = None;
     loop {
-        // Binding fails while another release's agent holds the sockets. That agent then serves all pods on the node.
+        // Retry binding on every pass. It fails while another release's agent holds the sockets, and that agent then serves the whole node.
         scans = scans.or_else(|| bind(NODE_SOCKET));
         checks = checks.or_else(|| bind(CHECK_SOCKET));
         let plugin = tokio::select! {

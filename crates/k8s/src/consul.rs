@@ -150,8 +150,8 @@ impl Consul {
         self.namespace_with(name, None).await
     }
 
-    /// Creates a namespace if needed, and gives it a default policy. A namespace that was not created for Kubernetes is left
-    /// unchanged.
+    /// Creates the Consul namespace if needed, with `policy` as a default policy. An existing namespace gets the policy only if it was
+    /// created for Kubernetes and has no default policy.
     pub(crate) async fn namespace_with(&self, name: &str, policy: Option<&str>) -> Result<()> {
         if name == DEFAULT {
             return Ok(());
@@ -195,7 +195,8 @@ impl Consul {
         if is_usable(&session) {
             return Ok(session);
         }
-        // Time out on the login lock. Its holder may be a future that is no longer polled, which would block all requests forever.
+        // Proceed without the login lock after a timeout. Its holder may be a future that is no longer polled, which would block all
+        // requests forever.
         let _one_at_a_time = tokio::time::timeout(TIMEOUT, self.logging_in.lock()).await.ok();
         let session = self.session.lock().clone();
         if is_usable(&session) {

@@ -51,10 +51,12 @@ async fn serve(context: &Context) -> Result<()> {
         tracing::info!("serving the Gateway API");
     }
     let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION)?;
-    // Keep polling the blocking queries during a reconciliation: they can hold the client's login lock, which every request needs.
+    // Run the blocking queries concurrently with reconciliation. A query that is not polled could hold the client's login lock and block
+    // every other request.
     let entries_changed = Notify::new();
     tokio::select! {
-        // The `api-gateway` list's index also advances when routes, certificates or service protocols change.
+        // Watching `api-gateway` entries suffices for routes, certificates and service protocols, because their changes also advance this
+        // index.
         never = watch_entries(context, "api-gateway", &entries_changed), if is_active => match never {},
         never = watch_entries(context, "service-router", &entries_changed), if is_active && mesh_routes.enabled => match never {},
         outcome = reconcile_changes(context, &cluster, &entries_changed) => outcome,

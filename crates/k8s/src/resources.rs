@@ -103,7 +103,8 @@ async fn primary(context: &Context, configured: &str) -> Result<Option<String>> 
         return Ok(Some(configured.to_owned()));
     }
     if let Some(login) = &context.install.login {
-        // The token of a local login is not valid in any other datacenter.
+        // Use the datacenter that the controller logs in to. After a local login there is none, and the token is valid only in this
+        // datacenter.
         return Ok(login.datacenter.clone());
     }
     let answer = context.consul.call(http::Method::GET, "/v1/agent/self", &[], None, TIMEOUT).await?;
@@ -123,7 +124,8 @@ impl Controller<'_> {
                 resync = Instant::now() + if self.mark_all().await { RESYNC } else { PACE.pause_max };
             }
             let (mut due, touched) = self.cache.take_due();
-            // A failure updates the status. The resulting watch event must not bypass the retry backoff.
+            // Ignore status-only changes in a scope that awaits a retry. A failure updates the status, and that event must not bypass the
+            // backoff.
             due.extend(touched.into_iter().filter(|scope| !retries.contains_key(scope)));
             due.extend(
                 retries.iter().filter(|(_, (at, _))| *at <= Instant::now()).map(|(scope, _)| scope.clone()),
@@ -153,8 +155,8 @@ impl Controller<'_> {
         listed.is_some()
     }
 
-    /// Groups resources by target, and removes the finalizers of resources deleted with their CRD. The flag is `false` if a retry is
-    /// needed.
+    /// Groups resources by the Consul object they configure, and removes the finalizers of those deleted with their CRD. Also returns
+    /// `false` if a retry is needed.
     async fn claims<'r>(
         &self,
         kind: &Kind,
@@ -194,8 +196,8 @@ impl Controller<'_> {
         })
     }
 
-    /// Returns query parameters that read from the primary datacenter. A secondary lags, and its indexes differ, which would fail a
-    /// check-and-set.
+    /// Returns query parameters that direct a request to the primary datacenter. A check-and-set needs the primary's index, and a secondary
+    /// lags and has indexes of its own.
     fn in_primary(&self) -> Vec<(&'static str, String)> {
         self.primary.iter().map(|name| ("dc", name.clone())).collect()
     }

@@ -59,8 +59,8 @@ struct Sidecar {
 pub(crate) async fn init() -> Result<()> {
     let pod = Pod::from_environment()?;
     let redirection = Redirection::new(&pod)?;
-    // Exit early if a previous run installed the rules. This container runs as root, so its traffic would be redirected to a proxy that
-    // has not started, and would never reach the servers.
+    // Exit early if a previous run installed the rules. This container could no longer reach the servers, because the rules redirect its
+    // traffic to a proxy that has not started.
     let is_applied = tokio::select! {
         applied = async { anyhow::Ok(redirection.is_some() && Redirection::is_applied(&pod).await?) } => applied,
         signalled = terminated() => signalled.and(Err(anyhow!("stopped before traffic was redirected"))),
@@ -156,7 +156,7 @@ async fn drain(pod: &Pod, proxy: &Proxy, monitor: &Monitor, stop: Stop) {
     let (mut drain, started) = (Drain::new(lifecycle), Instant::now());
     let grace = drain.grace;
     tracing::info!("shutting down; waiting up to {} s for open connections", grace.as_secs());
-    // Do not wait for an application that called the shutdown hook: it has finished, and may be waiting for the sidecar.
+    // Wait for the application only after a signal. If it called the shutdown hook, it has finished and may be waiting for the sidecar.
     let application = proxy.application_port().filter(|_| stop == Stop::Signal && !lifecycle.native);
     let idle = async {
         if lifecycle.drain_listeners

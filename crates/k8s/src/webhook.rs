@@ -48,7 +48,8 @@ impl State {
     }
 }
 
-/// Serves the webhook, the probes, `metrics` and `refused`. The listeners are tasks of `context`, so they outlive SIGTERM briefly.
+/// Serves the admission webhook, the probes, the metrics and the list of refused pods. The listeners run as tasks of `context`, so they
+/// keep serving briefly after SIGTERM.
 pub(crate) async fn run(context: &Context, metrics: Metrics, refused: Refused) -> Result<()> {
     let state = Arc::new(State {
         install: context.install.clone(),

@@ -36,9 +36,9 @@ impl Crd {
         matches!(self, Self::Installed { .. })
     }
 
-    /// Whether an object created at `object_created` was deleted individually, and not together with its CRD. `None` if unknown.
+    /// Whether this CRD outlived a deleted object that was created at `object_created`. `None` if the CRD's state is unknown.
     ///
-    /// A CRD that is newer than the object has been deleted and recreated.
+    /// False if the CRD is gone, or is newer than the object and so was recreated. The object was then deleted together with its CRD.
     pub fn outlived(&self, object_created: &str) -> Option<bool> {
         match self {
             Self::Unknown => None,

@@ -70,15 +70,16 @@ pub struct Plan {
     pub changes: Vec<Change>,
     /// A merge patch for each outdated `status`. The patches reflect the observed state, before `changes` are applied.
     pub statuses: Vec<(Key, Value)>,
-    /// The kinds whose CRD state is needed to decide on a deferred change. Add the CRDs to the snapshot and plan again.
+    /// The kinds whose CRD must be read before a change can be planned. The caller adds the CRDs to the snapshot and plans again.
     pub unread_crds: BTreeSet<Kind>,
     /// The entries that are kept because their source objects were deleted together with a CRD.
     pub kept: Vec<EntryKey>,
-    /// Service names that have not been looked up and were assumed to be in the mesh. Add them to the snapshot and plan again.
+    /// Service names that the plan assumed to be in the mesh. The caller looks them up, adds the results to the snapshot and plans again.
     pub unread_names: BTreeSet<MeshName>,
-    /// Mesh backends, each with a ready endpoint, that were assumed to have instances. Add them to the snapshot and plan again.
+    /// Mesh backends that the plan assumed to have instances, each with the address of a ready endpoint. The caller looks them up in the
+    /// catalog, adds the results to the snapshot and plans again.
     pub unread_instances: BTreeSet<(MeshName, IpAddr)>,
-    /// The endpoints that the plan depends on. If there are any, the snapshot needs `endpoints` before the plan is applied.
+    /// The endpoints that the plan depends on. If there are any, the plan is valid only for a snapshot that includes `endpoints`.
     pub watched_endpoints: WatchedEndpoints,
 }
 
@@ -88,7 +89,7 @@ pub fn plan(release: &Release, snapshot: &Snapshot, now: &str) -> Plan {
     if misordered.is_empty() { plan } else { plan_with(release, snapshot, now, misordered).0 }
 }
 
-/// Plans with route priorities enabled on `ports` and wherever they are already enabled. Also returns any other ports that need priorities.
+/// Builds a plan that adds route priorities to the gateway ports in `ports`. Also returns the other ports that turn out to need them.
 fn plan_with(
     release: &Release,
     snapshot: &Snapshot,

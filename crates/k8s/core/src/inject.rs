@@ -111,7 +111,8 @@ impl Injector {
         })
     }
 
-    /// Whether sidecars log in through the chart's binding rule. If so, the caller must set [`Target::account_service_name`].
+    /// Whether the injector checks that a pod's ServiceAccount can log in as its service. If so, the caller must set
+    /// [`Target::account_service_name`].
     pub fn checks_accounts(&self) -> bool {
         self.auth_method.is_some()
             && self.values.check_service_account

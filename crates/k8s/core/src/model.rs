@@ -25,7 +25,7 @@ impl Random {
     }
 }
 
-/// Runs the randomised test `history` once per seed, and reports the first seed that fails.
+/// Runs the randomised test `history` once per seed. Panics at the first seed that fails, with the command to replay it.
 pub(crate) fn run(history: fn(Random)) {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let all = 0..number("PRAETOR_SIM_SEEDS").unwrap_or(SEEDS);

@@ -1,7 +1,8 @@
 //! Translates pods into catalog registrations.
 //!
-//! [`Cluster`] holds what the watches report and marks the pods that a change affects. [`Cluster::registration`] gives the rows that a
-//! pod should have. [`Ledger`] remembers what was written, and turns the difference into transactions.
+//! [`Cluster`] stores the watched Kubernetes objects and marks the pods that a change affects. [`Cluster::registration`] returns the
+//! catalog rows (node, services and checks) that a pod should have. [`Ledger`] remembers the rows that were written, and turns the
+//! difference into transactions.
 
 mod accounts;
 mod cluster;

@@ -78,7 +78,7 @@ pub struct Resource {
     pub migrate: bool,
     /// The resource's status.
     pub status: Status,
-    /// The Consul object. It is known even if the spec is invalid, so that a bad edit does not orphan the entry.
+    /// The Consul object that the resource configures. It is set even if the spec is invalid, so that a bad edit does not orphan the entry.
     pub target: Target,
     /// The desired state, or the validation error.
     pub content: Result<Content, String>,
@@ -146,7 +146,8 @@ impl Resource {
         self.vanished || (self.deleting && self.held())
     }
 
-    /// Whether the resource's Consul namespace must be listed: the resource is valid, or was valid and may still have an entry.
+    /// Whether the controller must list the entries in the resource's Consul namespace. True if the resource is valid, or was valid earlier
+    /// and may still have an entry.
     pub fn needs_listing(&self) -> bool {
         let namespace = &self.target.namespace;
         let is_possible = namespace == ANY || validate::owner_name("namespace", namespace).is_ok();

@@ -83,8 +83,8 @@ pub struct GossipKey {
     pub secret: SecretKey,
     /// The servers' StatefulSet.
     pub stateful_set: String,
-    /// The first server's PersistentVolumeClaim. A claim without the StatefulSet is left over from an earlier install, and its stored
-    /// keyring would override a new key.
+    /// The first server's PersistentVolumeClaim. If it exists without the StatefulSet, it is left over from an earlier install, and the
+    /// keyring on it would override a new gossip key.
     pub claim: String,
 }
 

@@ -48,7 +48,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
         for file in expand(argument).with_context(|| argument.clone())? {
             for (number, document) in (1..).zip(documents(&file)?) {
                 match manifests::collect(document, &args.namespace, &mut objects) {
-                    // A directory often holds other YAML too, such as a chart's values.
+                    // Skip unrelated YAML, such as a chart's values, in a file that was found by expanding a directory.
                     Err(NotAnObject::Unrelated) if file != *argument => {}
                     outcome => outcome.map_err(|e| anyhow!("{file}: document {number}: {e}"))?,
                 }

@@ -97,7 +97,7 @@ impl Installer {
         let shown = || path.display().to_string();
         ensure!(!path.is_symlink(), "{} is a symbolic link", shown());
         let network = Network::read(&path).with_context(shown)?;
-        // A configuration that already lists the plugin may have become incompatible with it, which would fail every pod.
+        // Remove the plugin if the configuration has become incompatible with it. Left in the chain, it would fail every pod.
         if let Err(error) = network.check().with_context(shown) {
             return self.unchain().and(Err(error));
         }

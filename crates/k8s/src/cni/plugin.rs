@@ -87,7 +87,7 @@ pub(crate) struct Probe {
     plugin: PathBuf,
 }
 
-/// Replaces this process with the plugin's `VERSION` operation, run with the node's libraries.
+/// Test-runs the plugin's `VERSION` operation in place of this process. A chroot makes it use the node's shared libraries.
 pub(crate) fn probe(args: &Probe) -> Result<()> {
     rustix::process::chroot(&args.root).with_context(|| format!("entering {}", args.root.display()))?;
     Err(Command::new(&args.plugin).env_clear().env("CNI_COMMAND", "VERSION").exec().into())

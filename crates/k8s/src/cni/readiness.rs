@@ -1,4 +1,4 @@
-//! The probes of the agent's pod. They halt a rollout if an agent runs but cannot redirect traffic.
+//! The Kubernetes probes of the CNI node agent. They halt a rollout if an agent runs but cannot redirect traffic.
 
 use super::{
     sandboxes::{block_on, in_thread},

@@ -128,7 +128,8 @@ impl Sandboxes {
         let mut found = BTreeSet::new();
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            // Skip a file without a mounted network namespace. Such a file is missing or on a different device.
+            // Keep only mounted network namespaces, which have the same device number as the node's own. Skip files that have just been
+            // removed.
             let Ok(identity) = fs::metadata(&path).as_ref().map(identity) else { continue };
             if identity.0 == self.node.0 && identity != self.node {
                 found.insert(Sandbox { path, identity });

@@ -47,7 +47,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Whether API discovery is stale: a missing kind is now served or, with `all`, any kind has changed.
+    /// Whether the discovered kinds are out of date. Checks for newly served kinds and, with `all`, also for removed kinds and changed
+    /// versions.
     pub(super) async fn is_outdated(&self, all: bool) -> Result<bool> {
         if self.versions.is_empty() {
             return self.has_gateway_api().await;
@@ -69,8 +70,8 @@ impl Cluster {
         Ok(true)
     }
 
-    /// Finds a kind's served version by listing one object. API discovery is not used, because a starting API server may silently omit a
-    /// CRD from it. A list request fails instead.
+    /// Finds a kind's served version by listing one object. The discovery API is unreliable here: a starting API server may silently omit a
+    /// CRD from it, whereas a list request returns an error.
     async fn served_version(&self, kind: Kind) -> Result<Option<&'static str>> {
         if !kind.is_custom() {
             return Ok(kind.versions().first().copied());

@@ -1,8 +1,7 @@
 //! Caches summaries of all EndpointSlices and all non-terminated pods.
 //!
-//! The registration controller's watch cannot be reused, because it selects only mesh pods, by label. Adding a watch of only the
-//! non-mesh pods would be unsafe: a relabelled pod would briefly be in neither cache, and an address without a pod counts as outside
-//! the mesh.
+//! This watches all pods, although the registration controller already watches the mesh pods. With separate watches for mesh and non-mesh
+//! pods, a relabelled pod would briefly be in neither cache, and its address would count as outside the mesh.
 
 use crate::watch_cache::{Backoff, Cache, Config, Update};
 use futures_util::{

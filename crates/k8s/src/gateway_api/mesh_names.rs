@@ -13,9 +13,9 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// How long lookup results are cached. The pod watch detects pods that join the mesh immediately.
+/// How long lookup results are cached. A pod that joins the mesh is noticed sooner, through the pod watch.
 const LIFETIME: Duration = Duration::from_secs(30);
-/// With remote servers, sequential queries for a thousand backends would take longer than [`LIFETIME`].
+/// The number of lookups in flight. One at a time, a thousand lookups against remote servers would take longer than [`LIFETIME`].
 const CONCURRENT_QUERIES: usize = 16;
 /// The config entry kinds that are named after a mesh service.
 const NAMED: [&str; 5] =
@@ -114,7 +114,8 @@ impl Entries {
                 {
                     forwarded.insert(entry.mesh_name(None));
                 }
-                // Skip routers built from Service routes: they depend on this lookup, so counting them would be circular.
+                // Skip routers that this controller built from Service routes. They result from this lookup, so counting them would be
+                // circular.
                 if kind == "service-router"
                     && entry.meta.as_ref().is_some_and(|meta| meta.contains_key(OWNER_META))
                 {

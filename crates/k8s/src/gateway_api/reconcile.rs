@@ -67,7 +67,8 @@ impl Pass<'_> {
         if self.find_unwatched(&planned.changes).await? {
             planned = self.plan(&now).await?;
         }
-        // If the servers reject access restrictions in the first round, the second round closes the affected listeners and routes.
+        // Apply the changes in up to two rounds. If the servers reject an entry with access restrictions, the second round writes fallback
+        // entries that disable the affected listeners and routes.
         let mut tried = Vec::new();
         for round in 0..2 {
             let is_fallback = |change: &Change| {
@@ -210,7 +211,8 @@ impl Pass<'_> {
         let path = || Path::of(&format!("/v1/config/{}/", key.kind), &key.name);
         let namespace = ("ns", key.namespace.clone());
         let mut index = index.to_string();
-        // An entry's index also advances when a related entry affects its status. This reconciliation may just have written such an entry.
+        // If the entry's content is unchanged, use its current index for the check-and-set. Writing a related entry earlier in this
+        // reconciliation may have changed this entry's status, and so its index.
         if let Some(listed) = self.snapshot.entries.get(key) {
             let current = consul.get::<Value>(path(), std::slice::from_ref(&namespace)).await?;
             let current = current.as_ref().map(decode_entry).transpose()?;

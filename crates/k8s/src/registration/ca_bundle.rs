@@ -19,7 +19,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 use types::Str;
 
-/// The interval for polling the CA file and the namespaces. The first gateway pod of a namespace waits for its ConfigMap.
+/// The interval for polling the CA file and the namespaces. It is short because a namespace's first gateway pod waits for the ConfigMap.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often edited or deleted ConfigMaps are restored.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
@@ -76,8 +76,8 @@ async fn publish(context: &Context, pem: &str, mut namespaces: BTreeSet<Str>) ->
     listed
 }
 
-/// Returns an owner reference to the webhook configuration. Uninstalling the release then deletes the ConfigMaps, so a reinstall with
-/// another CA finds no stale bundle.
+/// Returns the owner reference for the ConfigMaps, which points to the webhook configuration. Uninstalling the release then deletes them,
+/// so a reinstall with another CA finds no stale bundle.
 async fn owner(context: &Context) -> Result<OwnerReference> {
     let name = format!("{}-connect-injector", context.install.full_name);
     let webhook = Api::<MutatingWebhookConfiguration>::all(context.kube.clone()).get(&name).await;
@@ -85,7 +85,7 @@ async fn owner(context: &Context) -> Result<OwnerReference> {
     webhook.owner_ref(&()).with_context(|| format!("the MutatingWebhookConfiguration {name} has no UID"))
 }
 
-/// Removes up-to-date namespaces from the set, and adds namespaces in which the release's bundle is outdated.
+/// Narrows `namespaces` to those that need a write. Also adds any other namespace that has an outdated bundle of this release.
 async fn compare(
     context: &Context,
     pem: &str,

@@ -29,8 +29,8 @@ use types::Str;
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of pods planned per step, which bounds memory use.
 const PODS_PER_STEP: usize = 128;
-/// After this many consecutive passes that could read the catalog but not write it, status 500 is treated as a rejected write instead of an
-/// outage.
+/// The number of consecutive passes that may read the catalog but fail to write it. After that, status 500 counts as a rejected write
+/// instead of an outage.
 const FAILURES_MAX: u32 = 3;
 /// The maximum number of concurrent node reads, and of concurrent virtual IP assignments.
 const CONCURRENCY: usize = 8;
@@ -67,7 +67,8 @@ pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<
             }
             Err(error) => {
                 tracing::warn!("cannot update the catalog; retrying: {error:#}");
-                // Compare again: the failed write's outcome is unknown, and the servers may come back with different data.
+                // Schedule a full comparison with the catalog. The failed write may have been applied, and the servers may come back with
+                // other data.
                 comparison_due = Instant::now();
                 sleep(backoff.advance()).await;
             }

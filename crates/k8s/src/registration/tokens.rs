@@ -19,7 +19,7 @@ pub(super) async fn run(context: &Context, state: &State) {
     let install = &context.install;
     let Some(login) = &install.login else { return };
     let mut methods = vec![(install.pod_auth_method(), None), (install.component_auth_method(), None)];
-    // In a secondary datacenter, the controllers have global tokens from the primary.
+    // In a secondary datacenter, also sweep the primary's auth method, which issues the controllers' global tokens.
     if login.datacenter.as_ref().is_some_and(|datacenter| *datacenter != install.datacenter) {
         methods.push((login.method.clone(), login.datacenter.as_deref()));
     }

@@ -75,7 +75,7 @@ async fn watch_kind<K, T>(
     }
 }
 
-/// Watches ServiceAccounts. Catalog writes wait only for the first list attempt, because health updates do not depend on
+/// Watches ServiceAccounts. Catalog writes start after the first list attempt even if it fails, because health updates do not depend on
 /// ServiceAccounts.
 async fn watch_accounts(context: &Context, state: &State, config: Config) {
     let reduce = |account: ServiceAccount| {

@@ -23,8 +23,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 use tokio::time::{Instant, sleep, timeout};
 use types::names::{ANY, DEFAULT};
 
-/// The maximum number of namespaces watched with blocking queries, which use one connection each. The full comparison covers the
-/// rest.
+/// The maximum number of namespaces watched with blocking queries, which use one connection each. Changes in other namespaces are found by
+/// the periodic resync.
 const FOLLOWED_MAX: usize = 32;
 const CONFLICT: &str = "the config entry changed in Consul at the same time";
 
@@ -49,8 +49,8 @@ impl Controller<'_> {
         if kinds.is_empty() {
             return true;
         }
-        // Do not list a namespace that only invalid resources use, because the namespace name may be what is invalid. Such resources only
-        // get a status update.
+        // Skip listing the entries if only invalid resources use the namespace, because its name may be the invalid part. Those resources
+        // only get a status update.
         let is_listed = self.cache.has_namespace(namespace)
             || kinds.iter().flat_map(|(_, resources)| resources).any(|resource| resource.needs_listing());
         let shared = if is_listed { self.list(namespace, true).await } else { Ok(Vec::new()) };
@@ -190,7 +190,8 @@ impl Controller<'_> {
         applied(self.context.consul.put("/v1/config", query, entry).await?)
     }
 
-    /// Creates the namespace in the primary datacenter too, because entries are written there and namespaces are not replicated.
+    /// Creates the namespace in this datacenter and in the primary, where config entries are written. A secondary normally forwards the
+    /// first write to the primary, but not while either datacenter has a server before storage format 3.
     async fn ensure_namespace(&self, name: &str) -> Result<()> {
         let (consul, primary) = (&self.context.consul, self.in_primary());
         consul.ensure_namespace(name).await?;

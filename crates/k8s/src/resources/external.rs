@@ -98,8 +98,8 @@ impl Controller<'_> {
             }
             return hold(self.context, resource, false).await.map(|()| true);
         };
-        // Check that the instance's catalog location is readable before recording it in the status. An unreadable recorded location would
-        // block later edits and the resource's deletion.
+        // Check that the catalog can be read at the instance's location before recording the location in the status. Otherwise the instance
+        // could never be deregistered, which would block edits and the resource's deletion.
         if let Err(error) = self.prepare(instance).await {
             return report(self.context, resource, &failure(&error)).await.map(|()| false);
         }
@@ -156,8 +156,8 @@ impl Controller<'_> {
         let description =
             format!("External services of a terminating gateway of release {}", self.owner.release);
         let policies = consul.call(Method::GET, "/v1/acl/policies", &primary, None, TIMEOUT).await?;
-        // In some partitions the controller cannot read ACL policies, so it has none to clean up. The 403 is an error only when a gateway
-        // needs a policy.
+        // Tolerate a 403 unless a gateway may need a policy. In some partitions the controller cannot read ACL policies, and so has none to
+        // clean up.
         if policies.status == 403 && (gateways.is_empty() || registrations.is_empty()) {
             return Ok(true);
         }

@@ -13,7 +13,8 @@ pub(super) fn published() -> Option<String> {
     ca_file::read(&format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")).ok()
 }
 
-/// Returns the name of the CA file for new connections. Each user ID has its own file, because only the owner may replace a file.
+/// Returns the name of the CA file for new connections. The name includes the user ID, because containers run as different users and cannot
+/// replace each other's files.
 pub(super) fn own_file() -> String {
     format!("consul-ca-{}.pem", rustix::process::geteuid().as_raw())
 }

@@ -114,7 +114,7 @@ impl Pod {
         share(&self.directory, &name, id).map(drop)
     }
 
-    /// Records the redirection in the shared directory, which outlives the init container.
+    /// Saves the report of the installed rules in the shared directory, so that a rerun of the init container can read it.
     pub(super) fn record_redirection(&self, installed: &Installed) -> Result<()> {
         share(&self.directory, REDIRECTION_FILE, &serde_json::to_string(installed)?).map(drop)
     }
@@ -123,7 +123,8 @@ impl Pod {
         fs::exists(format!("{}/{REDIRECTION_FILE}", self.directory)).unwrap_or(true)
     }
 
-    /// Writes the recorded redirection to the termination log, which exists only in a pod.
+    /// Copies the saved report of the installed rules to the container's termination log. Does nothing outside a pod, where that file is
+    /// missing.
     pub(super) fn report_redirection(&self) {
         let Ok(mut log) = fs::File::options().write(true).truncate(true).open(TERMINATION_LOG) else {
             return;

@@ -1,7 +1,7 @@
 //! Maintains the webhook's TLS certificate in a Secret, and its CA in the webhook configuration.
 //!
-//! Every replica runs this. Each write is conditional on the version that was read, and the configuration is read
-//! before the Secret, so a replica cannot replace a newer bundle with an older one.
+//! Every replica runs this, but none can replace a newer CA bundle with an older one. Each write is conditional on the version that was
+//! read, and the webhook configuration is read before the Secret.
 
 use super::{RETRY, issue::Issued, resource};
 use crate::{

@@ -11,13 +11,14 @@ use kube::{Api, api::ListParams};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Shorter than the API server's webhook timeout, after which `failurePolicy: Ignore` would admit the pod unchanged.
+/// The timeout of a lookup. It is shorter than the API server's webhook timeout, after which `failurePolicy: Ignore` would admit the pod
+/// unchanged.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Services are read only for warnings, so they are skipped once an admission has taken this long.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(2);
 const SERVICES_MAX: u32 = 200;
 const SERVICES_LIFETIME: Duration = Duration::from_secs(5);
-/// How long quotas are cached. Staleness is harmless: the API server rejects a pod that violates a newer quota, and its controller
+/// How long quotas are cached. A stale quota is harmless: the API server rejects a pod that violates the new one, and the pod's controller
 /// retries.
 const QUOTAS_LIFETIME: Duration = Duration::from_secs(1);
 
@@ -39,7 +40,8 @@ pub(super) struct Lookup<'a> {
     kube: &'a kube::Client,
     cache: &'a Cache,
     namespace: &'a str,
-    /// Whether a controller owns the pod. Only controllers create pods in bulk, and no user reads their admission responses.
+    /// Whether a controller owns the pod. Such pods may use cached lists, because they are created in bulk and no user reads their
+    /// admission warnings.
     is_owned: bool,
     started: Instant,
 }
@@ -162,7 +164,7 @@ mod tests {
         let (cache, mut seen) = (Cache::default(), Vec::new());
         // Start in the future, so that no read reaches its deadline.
         let start = Instant::now() + Duration::from_secs(600);
-        // The last two columns give the index of the test case in which each list is expected to have been fetched.
+        // The last two columns say which row's request should have fetched the Services and the quotas. An earlier row means a cache hit.
         for (namespace, owners, seconds, services, quotas) in [
             ("a", 1, 0, 0, "0"),
             ("a", 1, 0, 0, "0"),

@@ -39,7 +39,8 @@ const BODY_BYTES_MAX: u32 = 4 << 20;
 const BODIES_BYTES_MAX: usize = 32 << 20;
 /// The timeout for a TLS handshake, and for reading and handling a request. It equals the API server's default webhook timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer than the API server's own idle timeout, so that the API server never reuses a connection that is being closed.
+/// How long an idle connection stays open. It exceeds the API server's own idle timeout, so that the API server never reuses a connection
+/// that is being closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long connections are accepted after SIGTERM, while the pod is removed from its Service.
 const DRAIN: Duration = Duration::from_secs(2);

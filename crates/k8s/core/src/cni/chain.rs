@@ -89,8 +89,8 @@ impl Chain {
         self.name.as_deref().filter(|name| is_identifier(name) && self.others().next().is_none())
     }
 
-    /// Checks every CNI version that a runtime could select. A runtime selects the highest version it knows, or `cniVersion` if it
-    /// predates `cniVersions`.
+    /// Checks that the plugin supports every CNI version that a runtime could select. A runtime selects the highest version it knows, or
+    /// `cniVersion` if the runtime predates `cniVersions`.
     ///
     /// # Errors
     /// The plugin does not support one of the versions.

@@ -121,8 +121,8 @@ impl Operation {
     pub fn decide(self, env: Environment<'_>, input: &[u8]) -> Result<Action, Failure> {
         let decoded = Configuration::decode(input);
         match self {
-            // The rules are destroyed with the network namespace. Failing `DEL` would stop the other plugins from releasing the
-            // pod's address.
+            // `DEL` does nothing, because the rules vanish with the network namespace. It must not fail, or the other plugins could not
+            // release the pod's address.
             Self::Del => Ok(Action::Nothing),
             Self::Version => {
                 let requested = decoded.unwrap_or_default().cni_version;
@@ -163,7 +163,7 @@ impl Configuration {
     fn validate(self, since: &str, required: &[&str], env: Environment<'_>) -> Result<Self, Failure> {
         let version = self.cni_version.as_str();
         let supported: Vec<_> = VERSIONS.into_iter().skip_while(|known| *known != since).collect();
-        // The version is empty if the configuration has only `cniVersions` and the runtime predates that field.
+        // Accept an empty version. A runtime that predates `cniVersions` sends one if the configuration has no `cniVersion`.
         if !version.is_empty() && !supported.contains(&version) {
             let message = format!(
                 "cniVersion {version:?} is not supported for this operation; use one of {}",

@@ -69,7 +69,7 @@ pub struct Audit {
     problems: BTreeMap<(Str, Reason), Notice>,
     /// The number of sidecars that did not respond, and whose state is therefore unknown.
     pub unreachable: usize,
-    /// Whether the set of rejected pods is known. An unknown set must not be reported as a count of zero.
+    /// Whether the audit learned which pods the controller refuses to register. If not, their count must not be reported as zero.
     pub knows_refusals: bool,
 }
 

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 /// The controller endpoint that lists the disk problems reported by autopilot.
 pub const PATH: &str = "/praetor/disks";
 
-/// Converts disk problems to findings. `problems` is `None` if no controller reported the disks' state. That yields a warning if the
-/// release has running servers and a running controller.
+/// Converts disk problems to findings. `problems` is `None` if no controller reported the state of the disks. A missing report yields a
+/// warning, unless the release has no running server or no running controller.
 pub fn findings(problems: Option<&BTreeSet<String>>, components: &[Component]) -> Vec<Finding> {
     let is_running = |role: &str| components.iter().any(|one| one.component == role && one.ready > 0);
     match problems {

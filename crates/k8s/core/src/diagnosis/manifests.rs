@@ -56,7 +56,7 @@ pub fn check(install: &Install, objects: &[Manifest]) -> Result<Vec<Verdict>, In
     Ok(objects.iter().filter_map(|object| checker.verdict(object)).collect())
 }
 
-/// The predicted outcome for an object with an explanation, or the reason why the object would be rejected.
+/// An object's predicted outcome and its explanation. The error says why the object would be rejected.
 type Prediction = Result<(Outcome, String), String>;
 
 struct Checker<'a> {

@@ -25,7 +25,7 @@ pub fn proxy_kind(pod: &Pod) -> Option<&str> {
     managed.then(|| Annotations(pod.metadata.annotations.as_ref()).text("gateway-kind").unwrap_or("sidecar"))
 }
 
-/// Returns the Envoy admin port of each proxy in the pod, with the pod name or, in a multi-port pod, the service name.
+/// Returns the name and Envoy admin port of each proxy in the pod. The name is the pod's, or the service's in a multi-port pod.
 pub fn admin_ports(pod: &Pod) -> Vec<(String, u16)> {
     let services = Annotations(pod.metadata.annotations.as_ref()).list("connect-service");
     let names =
@@ -187,7 +187,7 @@ impl<'a> Diagnoser<'a> {
     /// Whether a mesh pod belongs to this release, and not to another one in the cluster.
     pub fn is_in_scope(&self, pod: &Pod) -> bool {
         let Install { namespace, servers, partition, .. } = self.install;
-        // The namespace may have been put on the deny list after injection, so also check if the sidecar uses this release's servers.
+        // Also accept a pod whose sidecar uses this release's servers, because its namespace may have been denied after injection.
         let is_own = |own: Settings| own.servers.hosts == servers.hosts && own.partition == *partition;
         names(pod).0 == namespace || self.may_opt_in(pod) || settings(pod).any(is_own)
     }
@@ -311,7 +311,7 @@ impl<'a> Diagnoser<'a> {
         Some(Finding::error(object, format!("The pod has no sidecar because {cause}."), remedy))
     }
 
-    /// Whether the annotation `connect-inject-status` is the only reason that the pod was not injected.
+    /// Whether the injector skipped the pod only because its `connect-inject-status` annotation says that it is already injected.
     fn only_claims_injection(&self, pod: &Pod) -> bool {
         inject::is_injected(pod) && {
             let mut probe = Pod { metadata: pod.metadata.clone(), ..Pod::default() };

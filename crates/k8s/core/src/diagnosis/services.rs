@@ -36,7 +36,7 @@ impl Services {
         }
     }
 
-    /// Reports ports that bypass the proxy but no longer should, and ports that should bypass it but do not.
+    /// Reports ports that still bypass the proxy although no Service exposes them, and newly exposed ports that do not bypass it yet.
     pub fn bypassed_ports(&self, pod: &Pod) -> Vec<Finding> {
         let installed = match sidecars::installed(pod) {
             Some(Ok(installed)) => installed.exposed_ports,
@@ -68,7 +68,7 @@ impl Services {
             .collect()
     }
 
-    /// Warns about each Service that selects only some pods of a mesh service: in the mesh, its cluster IP routes to all the pods.
+    /// Warns about each Service that selects only some pods of a mesh service. In the mesh, its cluster IP also routes to the other pods.
     pub fn partial_selectors(&self, pods: &[Pod]) -> Vec<Finding> {
         let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
         for pod in pods {

@@ -43,8 +43,8 @@ pub(super) struct External {
 }
 
 impl External {
-    /// Returns a placeholder for an invalid reference. For a GRPCRoute it is a backend without addresses, which yields the gRPC
-    /// status that the Gateway API specifies.
+    /// Returns a placeholder backend for an invalid reference. A GRPCRoute gets a backend without addresses, so that its calls fail with
+    /// the gRPC status that the Gateway API specifies.
     pub(super) fn invalid(route: Kind) -> Self {
         Self { is_unresolved: route != Kind::GRPCRoute, ..Self::default() }
     }

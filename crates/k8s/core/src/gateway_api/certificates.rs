@@ -23,8 +23,8 @@ pub(super) const SECRET_TYPE: &str = "kubernetes.io/tls";
 pub(super) struct Certificate<'a> {
     /// A digest of the reference's location in the gateway.
     pub(super) reference: String,
-    /// The ID in the names of the certificate's volume and config entry. It is stable when the Secret is replaced, so that both old
-    /// and new pods serve during the rollout.
+    /// The ID that names the certificate's volume and config entry. Replacing the Secret does not change the ID, so both old and new pods
+    /// can serve during the rollout.
     pub(super) id: String,
     pub(super) key: Key,
     pub(super) pair: &'a KeyPair,
@@ -53,7 +53,7 @@ impl<'a> Certificate<'a> {
             Err(problem) if problem.is_malformed => return Err(problem),
             _ => return Err(invalid(format!("{key} does not exist or is not of type {SECRET_TYPE}"))),
         };
-        // This config entry is built only for validation and never stored. The private key reaches the gateway through a volume.
+        // Build an `inline-certificate` entry only to validate the key pair. It is never stored: the gateway reads the key from a volume.
         let inline = types::entry::Certificate {
             certificate: pem(&pair.certificate),
             private_key: pem(&pair.key),

@@ -73,8 +73,8 @@ impl<'a> Desired<'a> {
         self.entries.insert(key);
     }
 
-    /// Adds an object to the desired state, and returns the error of its last write. The caller must have checked that the object does not
-    /// exist under another owner.
+    /// Adds an object to the desired state. Returns the error if the object's last write failed. The caller must have checked that no other
+    /// owner has an object with this key.
     pub(super) fn object(&mut self, key: Key, object: Value) -> Option<String> {
         match self.snapshot.objects.get(&key) {
             None => self.writes.push(Change::Create(key.clone(), object)),
@@ -130,7 +130,7 @@ impl<'a> Desired<'a> {
         Err(format!("{key}: {}", failure.map_or("not written yet", String::as_str)))
     }
 
-    /// Returns the error of the last write of an entry. After a failed write, the entry's new access restrictions are not in effect.
+    /// Returns the error if the last write of an entry failed. The stored entry may then lack newly added access restrictions.
     pub(super) fn failure(&self, key: &EntryKey) -> Option<String> {
         self.snapshot.failures.get(&Target::Entry(key.clone())).map(|error| format!("{key}: {error}"))
     }
@@ -164,7 +164,8 @@ impl<'a> Desired<'a> {
         self.entries.contains(key)
     }
 
-    /// Whether a live Gateway no longer needs `object`. Deleted Gateways are left to the GC, which honours `--cascade=orphan`.
+    /// Whether `object` belongs to an existing Gateway that no longer needs it. The objects of a deleted Gateway are left to the Kubernetes
+    /// garbage collector, which honours `--cascade=orphan`.
     fn is_stale(&self, object: &Object) -> bool {
         let metadata = &object.metadata;
         let mut owners = metadata.owner_references.iter().filter_map(|owner| {
@@ -181,7 +182,8 @@ impl<'a> Desired<'a> {
             && owners.any(is_active_owner)
     }
 
-    /// Orders the changes. Entries precede objects because they can revoke access, and entry writes precede entry deletions.
+    /// Orders the changes. Config entries come before Kubernetes objects, because an entry can revoke access. Entries are written before
+    /// any are deleted.
     pub(super) fn changes(mut self, deletions: Vec<Change>) -> Vec<Change> {
         let mut changes = std::mem::take(&mut self.writes);
         changes.extend(deletions);

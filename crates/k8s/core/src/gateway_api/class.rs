@@ -92,7 +92,8 @@ pub(super) fn managed_objects(release: &Release, snapshot: &Snapshot) -> Vec<Cha
     changes
 }
 
-/// A missing chart-managed class or config is treated as present, so that its gateways keep running while it is recreated.
+/// Resolves every GatewayClass and sets its status. If the chart-managed class or config is missing, it is treated as present, so that its
+/// gateways keep running while it is recreated.
 pub(super) fn resolve<'a>(
     release: &Release,
     snapshot: &'a Snapshot,
@@ -148,7 +149,7 @@ fn report(
     let ignored = invalid
         .map(|_| Problem::new("Accepted", format!("{DETECT_MISDIRECTED} is ignored: use true or false")));
     let mut status = statuses.with_conditions(class, &[Condition::accepted(config.err(), ignored.as_ref())]);
-    // Some Gateway API releases that predate ListenerSets drop `supportedFeatures`, and others give it a different type.
+    // Set `supportedFeatures` only if ListenerSets are served. Earlier Gateway API releases drop the field or give it another type.
     if snapshot.served.contains(&Kind::ListenerSet) {
         let names = features::supported(config.is_ok_and(|config| config.detects_misdirected_requests));
         status.supported_features =
@@ -157,8 +158,8 @@ fn report(
     statuses.set(class, status);
 }
 
-/// Whether route and policy statuses must keep their items for this Gateway. True if the Gateway or its class is malformed, or if another
-/// release serves it.
+/// Whether this Gateway's items in route and policy statuses must be left unchanged. That is the case if the Gateway or its class is
+/// malformed, or if another Helm release serves it.
 pub(super) fn is_left_alone(snapshot: &Snapshot, classes: &Classes<'_>, gateway: &Key) -> bool {
     snapshot.get(gateway).is_some_and(|object| match object.content::<GatewaySpec>() {
         Ok(spec) => matches!(

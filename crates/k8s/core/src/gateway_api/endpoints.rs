@@ -116,7 +116,7 @@ pub(super) fn parse_address(text: &str) -> Option<IpAddr> {
     text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
 }
 
-/// Whether an address is allowed for a backend: it is not virtual, and does not reach the gateway's own pod or node.
+/// Whether a backend may have this address. Excludes virtual IPs, and addresses that lead to the gateway's own pod or node.
 pub(super) fn is_routable(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => !(v4.is_loopback() || v4.is_link_local() || matches!(v4.octets()[0], 0 | 224..)),

@@ -63,7 +63,7 @@ pub(super) fn derive_redirect_port(rule: &mut HttpRule, listener: u16) {
     }
 }
 
-/// Returns the replacement for the path prefix of `matched`, which is one of the matches that `spec` expands to.
+/// Returns the new path prefix for `matched`. A Gateway API match (`spec`) expands to several entry matches, and `matched` is one.
 fn replace_prefix(modifier: &PathModifier, spec: &MatchSpec, matched: &HttpMatch) -> Result<Str, String> {
     let (how, path) = (&modifier.r#type, &spec.path.r#type);
     if (how, path) != (&ModifierType::Prefix, &PathType::Prefix) {
@@ -338,12 +338,13 @@ impl<'a> Filters<'a> {
         self.timeouts.request_timeout.get_or_insert(NO_TIMEOUT);
     }
 
-    /// Adds a placeholder to `original` for each header condition that the filters add, so that the conditions affect precedence.
+    /// Adds a placeholder to `original` for each header condition that the filters add. Header conditions count towards a match's
+    /// precedence.
     pub(super) fn rank(&self, original: &mut HttpMatch) {
         original.headers.extend(self.without_headers.iter().map(|_| HttpNamedMatch::default()));
     }
 
-    /// Builds the config entry rule, without `Services`, for `matched`, which is one of the matches that `spec` expands to.
+    /// Builds a config entry rule without `Services`. `matched` is one of the entry matches that the Gateway API match `spec` expands to.
     pub(super) fn rule(&self, spec: &MatchSpec, mut matched: HttpMatch) -> Result<HttpRule, String> {
         let mut filters = self.request.clone();
         if self.timeouts != RouteTimeoutFilter::default() {

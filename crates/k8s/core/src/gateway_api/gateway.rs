@@ -230,7 +230,7 @@ impl<'a> Gateway<'a> {
                 (pending, workload::build(self, config, desired).err())
             }
         };
-        // Ignore a pending rollout, so that one tenant's new certificate does not affect the status of other ListenerSets.
+        // `is_serving` ignores a pending rollout, so that one ListenerSet's new certificate does not affect the status of the others.
         let is_serving = pending.is_none() && unready.is_none();
         let rollout = workload::pending_rollout(self, desired.snapshot);
         let not_programmed = pending.as_ref().or(unready.as_ref()).or(rollout.as_ref());

@@ -19,7 +19,8 @@ impl Gateway<'_> {
                 .map(drop)
                 .ok_or_else(|| format!("{key} does not exist"));
         }
-        // If the servers rejected the entry, the stored version may lack an access restriction, so omit restricted listeners.
+        // If the servers rejected the entry, write a fallback entry without the listeners that restrict access. Otherwise the previously
+        // stored entry would stay in effect, and it may lack a restriction.
         let failure = desired.failure(&key);
         let is_fallback = failure.is_some();
         let mut outcome = failure.map_or(Ok(()), Err);
@@ -71,8 +72,8 @@ impl Gateway<'_> {
         body
     }
 
-    /// Merges the Gateway listeners of one section into one entry listener. Their settings are equal, and their hostnames are set on
-    /// the routes.
+    /// Merges the Gateway listeners that share a port and TLS mode into one listener of the config entry. They differ only in their
+    /// certificates and hostnames, and the route entries carry the hostnames.
     fn merged(&self, group: &[&Listener<'_>], desired: &Desired<'_>) -> ApiGatewayListener {
         let first = group[0];
         let protocol = first.entry_protocol();
@@ -91,7 +92,8 @@ impl Gateway<'_> {
         }
     }
 
-    /// Builds a routeless listener per hostname, which makes the gateway check each request's host against the connection's SNI.
+    /// Builds an extra listener without routes for each hostname. The gateway uses these to check a request's host against the connection's
+    /// SNI.
     fn by_hostname(&self, group: &[&Listener<'_>], desired: &Desired<'_>) -> Vec<ApiGatewayListener> {
         let is_enabled = self.config.as_ref().is_ok_and(|config| config.detects_misdirected_requests);
         if !is_enabled || group.len() < 2 || group[0].spec.protocol != Protocol::Https {

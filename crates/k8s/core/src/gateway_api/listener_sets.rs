@@ -1,4 +1,4 @@
-//! ListenerSets, which add listeners to a Gateway. They never change how an earlier listener is served.
+//! ListenerSets, which add listeners to a Gateway. An added listener never changes how the listeners before it are served.
 
 use super::{
     certificates::Certificate,
@@ -94,8 +94,8 @@ pub(super) fn merge<'a>(
     merged
 }
 
-/// Detects a ListenerSet listener that would take traffic from a Gateway listener through a more specific hostname or certificate.
-/// This is allowed only if the ListenerSet's namespace may attach routes to the Gateway listener.
+/// Returns a problem if a ListenerSet's `listener` would take traffic from the Gateway's listener `other`, through a more specific hostname
+/// or certificate. Taking traffic is allowed if the ListenerSet's namespace may attach routes to `other`.
 fn takeover(snapshot: &Snapshot, listener: &Listener<'_>, other: &Listener<'_>) -> Option<Problem> {
     if !other.is_declared_by_gateway()
         || other.route_kind.is_none()

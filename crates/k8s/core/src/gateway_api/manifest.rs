@@ -14,7 +14,7 @@ pub(super) fn digest(value: &Value) -> String {
     types::text::hex(&Sha256::digest(value.to_string())[..8])
 }
 
-/// Serializes an object with a digest annotation. The digest makes the removal of a field detectable.
+/// Serializes an object and annotates it with its digest, so that a later comparison also notices a removed field.
 pub(super) fn of(mut object: impl Serialize + Metadata<Ty = ObjectMeta>) -> Value {
     let digest = digest(&without_type(json!(object)));
     object.metadata_mut().annotations.get_or_insert_default().insert(DIGEST_ANNOTATION.to_owned(), digest);

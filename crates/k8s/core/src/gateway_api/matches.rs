@@ -10,7 +10,7 @@ use types::entry::{HttpMatch, HttpNamedMatch, HttpPathMatch};
 pub(super) struct Match {
     /// The config entry matches whose union is equivalent to this match.
     pub(super) expanded: Vec<HttpMatch>,
-    /// The unexpanded match, which determines precedence. Here, `PathPrefix` is represented as a plain prefix match.
+    /// The match as written in the route, which determines precedence. A `PathPrefix` stays one prefix match instead of being expanded.
     pub(super) original: HttpMatch,
 }
 
@@ -72,8 +72,8 @@ fn named(list: &[NamedMatch]) -> Result<Vec<HttpNamedMatch>, String> {
 /// The `Match` and `Value` of a condition on the path.
 type Path = (&'static str, String);
 
-/// Returns the entry's path matches, and the path used for precedence. `PathPrefix` matches whole segments, so `/a` expands to the
-/// exact path `/a` and the prefix `/a/`.
+/// Returns the path matches for the config entry, and the path that determines precedence. `PathPrefix` matches whole segments, so `/a`
+/// expands to the exact path `/a` and the prefix `/a/`.
 fn http_paths(spec: &MatchSpec) -> Result<(Vec<Path>, Path), String> {
     let value = spec.path.value.as_deref().unwrap_or("/");
     let path = match (&spec.path.r#type, value.trim_end_matches('/')) {
@@ -102,7 +102,7 @@ fn grpc_paths(match_type: &MatchType, service: &str, method: &str) -> Result<(Ve
         (MatchType::Regex, ..) => ("regex", format!("/{}/{}", segment(service), segment(method))),
         (MatchType::Other(other), ..) => return Err(format!("method match type {other:?} is not supported")),
     };
-    // Precedence compares the service length first, so a method-only match ranks below every match with a service.
+    // Choose the path that determines precedence. The Gateway API ranks by service length first, so a match without a service ranks last.
     let ranked = match (path.0, service, method) {
         ("regex", "", _) => ("regex", "/".to_owned()),
         ("regex", _, "") => ("regex", format!("/{service}")),

@@ -92,7 +92,8 @@ impl<'a> Membership<'a> {
         self.release.mesh_namespaces.injects(namespace, label, annotation)
     }
 
-    /// The EndpointSlice watch may be ahead of the pod watch, so an endpoint whose pod is still unknown may be in the mesh.
+    /// Whether the endpoint's pod, if any, is known. The EndpointSlice watch may be ahead of the pod watch, and an unknown pod may be in
+    /// the mesh.
     fn is_identified(&self, endpoint: &Endpoint) -> bool {
         !endpoint.is_pod || self.pods_at(endpoint.address).next().is_some()
     }
@@ -111,7 +112,7 @@ impl<'a> Membership<'a> {
         in_mesh
     }
 
-    /// Stricter than [`Self::is_in_mesh`]: false for a Service that shares a mesh service's name but has only non-mesh pods.
+    /// Like [`Self::is_in_mesh`], but false for a Service that shares a mesh service's name and has only non-mesh pods.
     pub(super) fn is_called_through_mesh(&mut self, service: &Key) -> bool {
         if let Some(known) = self.called.get(service) {
             return *known;
@@ -160,7 +161,7 @@ impl<'a> Membership<'a> {
         if backend.kind == Kind::MeshService {
             return (!self.is_known(name)).then(|| format!("{backend}: the mesh has no service {service}"));
         }
-        // Use a ready endpoint: pods are registered before they become ready, so the catalog lookup cannot precede the registration.
+        // Look up a ready endpoint. Pods are registered before they become ready, so a ready pod is already in the catalog.
         let mut endpoints = self.slices.get(backend)?.iter().flat_map(|slice| &slice.endpoints);
         let question = (name, endpoints.find(|endpoint| endpoint.is_ready)?.address);
         match self.snapshot.instances.get(&question) {

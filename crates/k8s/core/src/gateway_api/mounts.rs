@@ -1,7 +1,7 @@
 //! Assigns a volume to each certificate of a Gateway, and tracks whether all serving pods mount it.
 //!
-//! Only new pods get a new volume, but the config entry applies to all pods. A missing file would close the port for its other
-//! hostnames too, so the entry references a certificate only after the rollout completes.
+//! The config entry references a new certificate only after the rollout completes. The entry also applies to the old pods, which lack the
+//! volume, and a missing certificate file would close the port for all its hostnames.
 
 use super::{
     certificates::Certificate, manifest::digest, object::Object, pod::CERTIFICATE_VOLUME,
@@ -51,8 +51,8 @@ pub(super) fn assign(object: &Object, mut claims: Vec<Claim<'_, '_>>) {
     }
 }
 
-/// An existing reference keeps its volume. A new reference reuses an unused volume of the same Secret, so that renaming a listener
-/// causes no rollout.
+/// Chooses each certificate's volume ID. A certificate reference that already has a volume keeps it. A new reference reuses an unused
+/// volume of the same Secret, so that renaming a listener causes no rollout.
 fn choose_ids(volumes: &BTreeMap<&str, &str>, renamed: &str, claims: &mut [Claim<'_, '_>]) {
     let references: BTreeMap<&str, &str> = renamed
         .split(',')
@@ -74,7 +74,7 @@ fn choose_ids(volumes: &BTreeMap<&str, &str>, renamed: &str, claims: &mut [Claim
             id.clone_into(&mut certificate.id);
             continue;
         }
-        // The ID may still be in use by a listener that was renamed.
+        // Derive another ID while this one is taken. A renamed listener may still use the volume with this ID.
         while volumes.contains_key(certificate.id.as_str()) {
             certificate.id = digest(&certificate.id.as_str().into());
         }

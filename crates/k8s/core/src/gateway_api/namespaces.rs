@@ -9,8 +9,8 @@ use super::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
-/// Whether `allowedRoutes` or `allowedListeners` of an object in namespace `own` allows `namespace`. `default` applies if `from` is
-/// unset.
+/// Whether `field` (`allowedRoutes` or `allowedListeners`) allows `namespace`. `own` is the namespace of the object that has the field.
+/// `default` applies if `from` is unset.
 pub(super) fn admits(
     snapshot: &Snapshot,
     field: &Allowed,

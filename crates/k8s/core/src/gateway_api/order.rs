@@ -59,7 +59,7 @@ impl Order {
                 if rule.priority != 0 { &mut with } else { &mut without }.insert(port);
             }
         }
-        // Enable `RoutePriorities` only after all routes have priorities, so that the port switches atomically.
+        // Enable `RoutePriorities` on a port only after all its stored routes have priorities, so that the rule order changes atomically.
         let enabled: BTreeSet<_> = with.difference(&without).chain(&flagged).cloned().collect();
         prioritized.extend(with.into_iter().chain(flagged));
         Self { prioritized, enabled, rules: BTreeMap::new() }

@@ -143,7 +143,7 @@ impl Pairs {
         })
     }
 
-    /// Partitions by `field`, dropping the pairs that it separates. Each remaining pair occurs once.
+    /// Partitions the pairs by `field`. Drops the pairs whose rules cannot overlap in that field. Every other pair is in exactly one part.
     fn partition(&self, rules: &[Ranked], field: Field<'_>) -> Vec<Self> {
         let [earlier, later] = [&self.earlier, &self.later].map(|side| {
             let mut groups = BTreeMap::<_, Vec<_>>::new();

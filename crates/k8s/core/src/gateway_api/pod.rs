@@ -122,7 +122,7 @@ impl Pod<'_> {
         }
     }
 
-    /// The container declares no ports, so that adding a listener does not replace the pods.
+    /// Builds the gateway's container. It declares no ports, so that adding a listener does not replace the pods.
     fn container(&self, mounts: Vec<VolumeMount>) -> Container {
         let ready = HTTPGetAction {
             path: Some("/ready".to_owned()),
@@ -170,7 +170,7 @@ impl Pod<'_> {
         let shared = Volume { empty_dir: Some(memory), ..Volume::default() };
         let mut all = vec![mounted(container::SHARED_VOLUME, sidecar::SHARED_DIR, shared)];
         if let Some(name) = &self.release.ca_bundle {
-            // The controller creates the ConfigMap when it sees the pod. The pod does not start until then.
+            // The controller creates the CA bundle's ConfigMap when it sees the pod. The pod does not start until the ConfigMap exists.
             let bundle = ConfigMapVolumeSource { name: name.clone(), ..ConfigMapVolumeSource::default() };
             let source = Volume { config_map: Some(bundle), ..Volume::default() };
             all.push(mounted(sidecar::CA_BUNDLE_VOLUME, sidecar::CA_BUNDLE_DIR, source));

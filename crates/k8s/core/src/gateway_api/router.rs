@@ -89,7 +89,7 @@ pub(super) fn body(parts: &[&Part]) -> EntryBody {
     router(routes, if has_own { NOT_FOUND } else { 0 })
 }
 
-/// Returns the `stored` router, changed to fail the requests of rejected routes. `None` if no route is rejected.
+/// Returns the `stored` router with rules added that fail the requests of the rejected routes. `None` if no route is rejected.
 pub(super) fn closed(parts: &[&Part], stored: Option<&ConfigEntry>) -> Option<EntryBody> {
     let rejected = parts.iter().filter(|part| part.rejected.is_some());
     let mut routes: Vec<_> = rejected.flat_map(|part| &part.routes).map(|(_, route)| route.clone()).collect();

@@ -92,7 +92,7 @@ fn attach_to_gateways<'a>(
     reports
 }
 
-/// Makes the entries of a malformed route fail closed, and reports the error for its current or previous parents.
+/// Makes the config entries of a malformed route deny all requests. Returns the error as conditions for its current and previous parents.
 fn refuse<'a>(
     object: &'a Object,
     malformed: &'a Malformed,
@@ -112,7 +112,7 @@ fn refuse<'a>(
     references.map(|reference| (reference, Condition::refused(&problem))).collect()
 }
 
-/// Updates `status.parents` in place. If each controller moved its items to the end, they would rewrite the status forever.
+/// Updates `status.parents` without reordering it. Controllers that each moved their own items to the end would rewrite the status forever.
 fn report(
     route: &Object,
     reports: Reports<'_>,

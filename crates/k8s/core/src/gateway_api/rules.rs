@@ -24,7 +24,7 @@ pub(super) enum Callers {
     Gateway,
     /// All sidecars that call a Service in the route's namespace.
     All,
-    /// The sidecars in the route's namespace that call a Service in another namespace.
+    /// Only the sidecars in the route's namespace. Used for a consumer route, whose parent Service is in another namespace.
     OwnNamespace,
 }
 
@@ -148,7 +148,8 @@ impl Translator<'_, '_> {
         if rule_count > 1 || services.len() > 1 {
             return Err(format!("a {} can have only one rule with one backend", self.route.kind));
         }
-        // Keep a TLSRoute without valid backends, or a route with a broader hostname would receive its connections.
+        // Give a TLSRoute without valid backends a placeholder backend. Otherwise a route with a broader hostname would get its
+        // connections.
         if services.is_empty() && self.route.kind == Kind::TLSRoute {
             services.push(self.invalid_backend());
         }

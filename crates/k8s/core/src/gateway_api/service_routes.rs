@@ -21,7 +21,7 @@ use crate::install::NamespaceMapping;
 use std::collections::BTreeMap;
 use types::entry::EntryKind;
 
-/// The router's metadata key for its Service's cluster IP. The registration controller assigns that address as a virtual IP.
+/// The `service-router` metadata key that holds the Service's cluster IP. The registration controller assigns that address as a virtual IP.
 pub const CLUSTER_IP_META: &str = "k8s-cluster-ip";
 
 const KINDS: [Kind; 2] = [Kind::HTTPRoute, Kind::GRPCRoute];
@@ -65,7 +65,8 @@ fn cluster_ip(service: &Service) -> Option<&str> {
     service.spec.cluster_ips.iter().map(String::as_str).find(|address| address.contains('.'))
 }
 
-/// Leaves the routers of a malformed route unchanged, because a router does not record which rules came from which route.
+/// Leaves unchanged the `service-router` entries that a malformed route is attached to. The route's rules cannot be singled out, because a
+/// router does not record where its rules came from.
 fn freeze_routers(route: &Object, desired: &mut Desired<'_>) {
     let ours = route.status.parents.iter().flatten().filter(|item| item.controller_name == CONTROLLER);
     for service in ours.filter_map(|item| parent_of(&route.key, &item.parent_ref)) {
@@ -92,7 +93,7 @@ pub(super) fn attach<'a>(desired: &mut Desired<'a>) -> Reports<'a> {
             else {
                 continue;
             };
-            // Without namespace mirroring, Services in different namespaces can map to the same mesh name.
+            // Reject a Service whose router already belongs to another Service. Without namespace mirroring, both can map to one mesh name.
             let rival = parents.get(&router_of(release, &service)).filter(|parent| parent.key != service);
             let outcome = match rival {
                 Some(rival) => Err(Problem::new("Conflicted", format!("{} has an older route", rival.key))),
@@ -175,7 +176,7 @@ impl<'a> Parent<'a> {
     fn serve(mut self, entry: EntryKey, desired: &mut Desired<'_>, reports: &mut Reports<'a>) {
         // If no pod is registered under the Service's name, requests routed to the service itself fail.
         if !desired.backends.membership.is_named(&self.key) {
-            // A service scaled to zero also disappears from the catalog, but must keep its existing routes.
+            // Reject routes only if the router is new. A service scaled to zero also leaves the catalog, but must keep its existing routes.
             let is_new = !desired.snapshot.entries.contains_key(&entry);
             let message =
                 format!("the mesh has no service {}: the Service's pods have other names", self.key.name);

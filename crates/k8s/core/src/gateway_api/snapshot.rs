@@ -31,7 +31,7 @@ pub struct Snapshot {
     pub served: BTreeSet<Kind>,
     /// The objects of all served kinds.
     pub objects: BTreeMap<Key, Arc<Object>>,
-    /// The state of the CRDs in an earlier plan's `unread_crds`. CRDs are read after the objects.
+    /// The state of the CRDs that an earlier plan listed in `unread_crds`. The caller must read these CRDs after it reads the objects.
     pub crds: BTreeMap<Kind, Crd>,
     /// The config entries of the kinds that the controller writes, in all namespaces.
     pub entries: BTreeMap<EntryKey, ConfigEntry>,

@@ -47,7 +47,7 @@ fn recorded(entry: &ConfigEntry, kind: Kind) -> Option<(Key, &str)> {
     Some((Key::new(kind, namespace, name), created))
 }
 
-/// What happens, instead of deletion, to config entries whose source object is malformed.
+/// How to treat a config entry whose source object is malformed. Such an entry is not deleted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hold {
     /// The entries are left unchanged.
@@ -84,7 +84,8 @@ impl<'a> Sources<'a> {
         hold.filter(|_| !keys().any(|key| self.is_missing(&key)))
     }
 
-    /// Whether a kind's CRD may have been deleted since `created`. If `created` is `None`, whether the CRD is currently deleted.
+    /// Whether the CRD of `kind` may have been deleted since the time `created`. Without a time, returns whether the CRD may be missing
+    /// now.
     fn is_lost(&mut self, kind: Kind, created: Option<&str>) -> bool {
         if !self.snapshot.served.contains(&kind) {
             return true;
@@ -157,7 +158,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Whether deletion of the GatewayPolicy CRD left `new` without a JWT requirement or access rules that `stored` has.
+    /// Whether `new` lacks a JWT requirement or access rule of `stored` because the GatewayPolicy CRD was deleted.
     pub(super) fn drops_jwt(&mut self, stored: &ConfigEntry, new: &[ApiGatewayListener]) -> bool {
         let is_dropped = |old: &ApiGatewayListener| {
             let remaining = new.iter().find(|new| new.name == old.name).map(guards).unwrap_or_default();

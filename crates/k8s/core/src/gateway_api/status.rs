@@ -63,7 +63,7 @@ impl Condition {
         ]
     }
 
-    /// Builds the `Accepted` condition. `refused` rejects the object; `in_part` is a problem that leaves it accepted.
+    /// Builds the `Accepted` condition. `refused` makes it false. `in_part` leaves it true, but sets its reason and message.
     pub(super) fn accepted(refused: Option<&Problem>, in_part: Option<&Problem>) -> Self {
         match (refused, in_part) {
             (None, Some(problem)) => Self::new("Accepted", true, problem.reason, &problem.message),

@@ -190,8 +190,8 @@ impl Workload<'_> {
         }
     }
 
-    /// Adds the Service and returns the static address. If that address is unusable, the Service is left unchanged and keeps its
-    /// current address.
+    /// Adds the Service to the desired state, and returns the static address that the Gateway requests. If the address is unusable, the
+    /// Service is left unchanged and keeps its current address.
     fn add_service(
         &self,
         existing: Option<&built_in::Service>,
@@ -200,7 +200,7 @@ impl Workload<'_> {
         let address = addresses::requested(self.gateway.spec, &self.config.service_type(), existing)?;
         match desired.object(self.gateway.owned_key(Kind::Service), manifest::of(self.service(address))) {
             None => Ok(address),
-            // Attribute the failure to the static address if the error contains it: the API server quotes the rejected value.
+            // The API server quotes a value that it rejects, so an error that contains the static address is about that address.
             Some(error) if address.is_some_and(|address| error.contains(&address.to_string())) => {
                 Err(Problem::new(addresses::NOT_USABLE, error))
             }
@@ -235,7 +235,8 @@ impl Workload<'_> {
         Service { metadata, spec: Some(spec), status: None }
     }
 
-    /// Builds the Deployment. Keeps the `current` replica count, within the class's bounds, so `kubectl scale` and autoscalers work.
+    /// Builds the Deployment. It keeps the `current` replica count, clamped to the class's bounds, so that `kubectl scale` and autoscalers
+    /// work.
     fn deployment(&self, current: Option<u32>) -> Deployment {
         let Self { gateway, config, release, .. } = *self;
         let (min, max) = config.instances().into_inner();

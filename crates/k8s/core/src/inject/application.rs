@@ -1,4 +1,5 @@
-//! Adapts application containers to the mesh. Records which containers are adapted, because a later webhook may add more.
+//! Adapts application containers to the mesh. The adapted containers are recorded, so that a reinvocation of the webhook handles only those
+//! that other webhooks have added since.
 
 use super::resources::{containers, containers_mut};
 use crate::{sidecar::container::env_var, upstreams::Upstream};
@@ -7,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
-/// The sidecar's environment variable that stores [`Adapted`]. An annotation would make older injectors warn about an unknown key.
+/// The sidecar's environment variable that stores [`Adapted`]. It is not an annotation, because older injectors warn about unknown
+/// annotations.
 const ADAPTED_VARIABLE: &str = "PRAETOR_INJECTOR";
 pub(super) const DEFAULT_GRACE_SECONDS: i64 = 30;
 

@@ -21,10 +21,10 @@ impl Insertion {
     }
 }
 
-/// Inserts the containers into `pod`, and returns the patch from `before` to the result.
+/// Inserts the containers into `pod`, and returns the JSON patch from `before` to the result.
 ///
-/// A JSON diff compares lists by position. After an insertion, fields that [`Pod`] does not model would end up on the wrong container. The
-/// diff is therefore taken before inserting, and each insertion is a separate patch operation.
+/// The diff is taken before inserting, and each insertion becomes a separate patch operation. A diff compares lists by position, so a diff
+/// taken afterwards would leave fields that [`Pod`] does not model on the wrong container.
 pub(super) fn insert(before: &Pod, pod: &mut Pod, mut insertions: Vec<Insertion>) -> Result<Patch, Refusal> {
     insertions.retain(|insertion| !insertion.containers.is_empty());
     if insertions.iter().any(|insertion| insertion.init) {

@@ -42,7 +42,7 @@ const NATIVE_GRACE_SECONDS: u32 = 1;
 
 pub(super) struct Lifecycle {
     pub(super) settings: sidecar::Lifecycle,
-    /// Whether the sidecar is placed before the application containers or, if it is native, before the pod's init containers.
+    /// Whether the sidecar starts first: before the application containers or, for a native sidecar, before the pod's init containers.
     first: bool,
     /// The application's shutdown delay: seconds between the pod's deletion and SIGTERM.
     delay: i64,
@@ -181,7 +181,8 @@ impl Lifecycle {
         }
     }
 
-    /// Places the containers so that no init container runs while traffic is redirected to a proxy that has not started.
+    /// Chooses where to insert the injected containers. None of the pod's init containers may run after traffic is redirected but before
+    /// the proxy has started.
     pub(super) fn place(
         &self,
         init: Option<Container>,
@@ -214,8 +215,7 @@ fn too_old(name: &str, since: u32, cluster: &Cluster) -> Invalid {
 
 fn shutdown_grace(reader: &Reader<'_>, chart: u32, native: bool) -> Result<u32, Invalid> {
     let Some(seconds) = reader.annotations.number::<u32>(SHUTDOWN_GRACE)? else {
-        // Shorten the default grace period of a native sidecar, or a peer's half-closed connection would delay the completion of
-        // every Job.
+        // A native sidecar gets a shorter default grace period. Otherwise a half-closed connection could delay the completion of every Job.
         let is_default = chart == sidecar::Lifecycle::default().shutdown_grace_seconds;
         return Ok(if native && is_default { NATIVE_GRACE_SECONDS } else { chart });
     };
@@ -228,7 +228,8 @@ fn shutdown_grace(reader: &Reader<'_>, chart: u32, native: bool) -> Result<u32, 
     Ok(seconds)
 }
 
-/// Whether the pod has neither an owner nor `generateName`. Its manifest may be reapplied, which fails if an immutable field differs.
+/// Whether the pod was created directly, with neither an owner nor `generateName`. Users reapply the manifests of such pods, which fails if
+/// injection has changed an immutable field.
 fn is_bare(reader: &Reader<'_>) -> bool {
     let metadata = &reader.target.pod.metadata;
     metadata.generate_name.is_none() && metadata.owner_references.as_ref().is_none_or(Vec::is_empty)

@@ -1,5 +1,5 @@
-//! Rewrites probes to target listeners of the sidecar. Otherwise redirection would send the kubelet to the mTLS listener, where
-//! requests always fail and TCP connections always succeed.
+//! Rewrites probes to target listeners of the sidecar. Otherwise traffic redirection would send the kubelet to the mTLS listener, where
+//! HTTP probes always fail and TCP probes always succeed.
 
 use super::{
     admission::Refusal,
@@ -54,7 +54,7 @@ pub(super) struct Listeners {
 /// The containers whose probes are rewritten in one admission.
 pub(super) struct Batch<'a> {
     pub(super) names: &'a BTreeSet<String>,
-    /// The listener port offset of the batch's first container. Earlier webhook invocations have used the lower offsets.
+    /// The listener port offset for the first of these containers. Earlier invocations of the webhook have used the lower offsets.
     pub(super) first_position: usize,
     /// How many of the pod's init containers start before the sidecar.
     pub(super) before_sidecar: usize,
@@ -98,10 +98,11 @@ pub(super) fn rewrite(
             let what = format!("the {kind} probe of container {:?}", container.name);
             let found = check(container, &probe, minor_version);
             if let Some((port, check)) = found.map_err(|e| Refusal::Spec(format!("{what}: {e}")))? {
-                // Plain HTTP and gRPC probes are rewritten on any port, so that they reach an application that listens only on loopback.
+                // TCP and HTTPS probes of a port that bypasses the proxy stay as they are. Plain HTTP and gRPC probes are rewritten even
+                // then, so that they reach an application that listens only on loopback.
                 let is_direct = matches!(check, Check::Tcp | Check::Http(Http { tls: true, .. }));
-                // In a container that starts before the sidecar, a rewritten probe could deadlock with the sidecar or restart the
-                // container.
+                // If the container starts before the sidecar, leave some probes unchanged. Rewritten, a startup probe could deadlock with
+                // the sidecar, and a liveness probe could restart the container.
                 let is_early = starts_first && (kind == "startup" || (is_direct && kind == "liveness"));
                 if !overwrite || is_early || (is_direct && is_excluded(port)) {
                     let outcome = if matches!(check, Check::Tcp) { "always succeed" } else { "fail" };
@@ -124,8 +125,8 @@ pub(super) fn rewrite(
     Ok(listeners)
 }
 
-/// Returns the pod ports that a container's HTTP lifecycle hooks call. Unlike probes, hooks get no sidecar listener, because anyone could
-/// call that listener and drain the application.
+/// Returns the pod ports that a container's HTTP lifecycle hooks call. Hooks are not rewritten like probes, because anyone could then call
+/// a hook through the sidecar and drain the application.
 pub(crate) fn hook_ports(container: &Container) -> impl Iterator<Item = u16> {
     let hooks = container.lifecycle.iter().flat_map(|hooks| [&hooks.post_start, &hooks.pre_stop]);
     let requests = hooks.flatten().filter_map(|hook| hook.http_get.as_ref());

@@ -74,8 +74,8 @@ fn is_sidecar(container: &Container) -> bool {
     !is_own_container(container) && container.name != INIT
 }
 
-/// Adds probe listeners to the settings. A pod with redirection has a single sidecar, which shares its settings with the init
-/// container.
+/// Adds probe listeners to the settings of all injected containers. They have the same settings, because a pod with traffic redirection has
+/// only one sidecar.
 fn add_listeners(new: Listeners, mut settings: Settings, pod: &mut Pod) -> Result<(), Refusal> {
     if !new.exposed.is_empty() {
         let name = key("exposed-paths");
@@ -102,7 +102,8 @@ fn add_listeners(new: Listeners, mut settings: Settings, pod: &mut Pod) -> Resul
     Ok(())
 }
 
-/// Moves the redirection init container to the end. Without a native sidecar, later init containers would have no network.
+/// Moves the redirection init container to the end. Without a native sidecar, no proxy runs yet, so init containers after it would have no
+/// network.
 fn redirect_last(spec: &mut PodSpec) -> Result<Option<PatchOperation>, Refusal> {
     let list = spec.init_containers.as_deref_mut().unwrap_or_default();
     let last = list.len().saturating_sub(1);

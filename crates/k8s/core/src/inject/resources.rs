@@ -81,7 +81,7 @@ impl Usage {
         Self { request: self.request.max(other.request), limit: self.limit.max(other.limit) }
     }
 
-    /// Writes only the amounts that differ, so that unchanged quantities keep their notation.
+    /// Writes the request and limit of the resource `name`. An amount that is unchanged keeps its original notation.
     pub(super) fn write(self, name: &str, resources: &mut ResourceRequirements) {
         for (new, list) in [(self.request, &mut resources.requests), (self.limit, &mut resources.limits)] {
             if let Some(new) = new.filter(|new| amount(list, name) != Some(*new)) {

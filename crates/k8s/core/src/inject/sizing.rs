@@ -21,7 +21,7 @@ struct Sizes {
 }
 
 impl Sizes {
-    /// Gives the init container the sidecar's size. It exits before the sidecar starts, so it adds nothing to the pod's totals.
+    /// Gives the init container the sidecar's resources. This adds nothing to the pod's totals, because the two never run at the same time.
     fn equal(sidecar: ResourceRequirements) -> Self {
         Self { init: sidecar.clone(), sidecar }
     }

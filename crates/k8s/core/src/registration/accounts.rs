@@ -1,7 +1,7 @@
 //! Checks that a pod's ServiceAccount can log in as the services that the pod claims.
 //!
-//! The webhook applies the same rule. However, a pod can have the controller's label without having passed the webhook, and its annotations
-//! can be edited after admission.
+//! The controller repeats this check of the webhook. A pod can carry the controller's label without having passed the webhook, and its
+//! annotations can be edited after admission.
 
 use super::{cluster::Cluster, gateway::Kind, workload::Workload};
 use crate::annotations::{Annotations, PREFIX};
@@ -88,7 +88,8 @@ impl Cluster {
                 true,
                 format!("its ServiceAccount {account:?} does not exist, so it cannot log in as {name:?}"),
             ),
-            // A pod that logged in before its ServiceAccount was annotated keeps serving under the account's name until replaced.
+            // A pod named after its ServiceAccount stays registered. It may have logged in before the account was annotated with another
+            // name.
             Some(identity) => object(
                 name == account,
                 format!(

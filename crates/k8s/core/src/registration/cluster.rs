@@ -281,7 +281,7 @@ impl Cluster {
         }
     }
 
-    /// Marks the initial list of ServiceAccounts as complete. Until then, ServiceAccounts do not change any pod's registered names.
+    /// Marks the initial list of ServiceAccounts as complete. Until then, pods keep their registered names but get no new ones.
     pub fn set_accounts_listed(&mut self) {
         if !std::mem::replace(&mut self.accounts_listed, true) {
             self.mark(|_| true);

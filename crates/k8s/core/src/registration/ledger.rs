@@ -154,7 +154,8 @@ struct FoundPod {
     name: Option<Str>,
     rows: Vec<RowKey>,
     index: u64,
-    /// With transparent proxy and a primary Service: the mesh service, and the Service's cluster IP if it has one.
+    /// The instance's mesh service, and the cluster IP of its primary Service if that has one. `None` without transparent proxy or a
+    /// primary Service.
     primary: Option<(Service, Option<Claim>)>,
 }
 
@@ -219,8 +220,8 @@ fn is_own_node(cluster: &Cluster, node: &str) -> bool {
 #[derive(Debug, Default)]
 pub struct Ledger {
     pub(super) entries: BTreeMap<Str, Entry>,
-    /// The UID of the pod that owns each row. A StatefulSet pod reuses its predecessor's IDs, so removing the predecessor must not
-    /// delete the rows.
+    /// The UID of the pod that owns each row. A recreated StatefulSet pod takes over its predecessor's rows, which must survive the
+    /// predecessor's removal.
     owners: BTreeMap<RowKey, Str>,
     refused: Refusals,
 }
@@ -297,7 +298,7 @@ impl Ledger {
             return (None, notices);
         }
         if is_empty || entry.written.is_some_and(|(written, _)| written == hash) {
-            // An additional Service changes the virtual IP claims without changing any row.
+            // Update the virtual IP claims even though no row has changed. A new Service that selects the pod adds a claim but no row.
             entry.virtual_ips = registration.map(|registration| registration.virtual_ips).unwrap_or_default();
             return (None, notices);
         }
@@ -311,8 +312,8 @@ impl Ledger {
         (Some(Change { uid: uid.clone(), registration, removals, bytes, hash }), notices)
     }
 
-    /// Rejects a registration if the pod cannot log in under its service names. If that cannot be determined, the pod keeps the names it is
-    /// registered under, but gets no new names.
+    /// Rejects a registration if the pod cannot log in under its service names. A pod that may have logged in earlier keeps the names it is
+    /// already registered under, but gets no new ones.
     fn unless_refused(
         &self,
         cluster: &Cluster,
@@ -322,8 +323,8 @@ impl Ledger {
         let Some(Ok(pod)) = cluster.pods.get(uid) else { return Ok(registration) };
         let Err(name_error) = cluster.check_names(pod, &registration.name) else { return Ok(registration) };
         let is_registered = self.entries.get(uid).is_some_and(|entry| {
-            // A gateway's service ID does not contain its name, so compare the name explicitly. For a regular service, an existing service
-            // row or proxy row proves that the name is registered.
+            // Check that the pod already has rows under these names. A service's row IDs contain its name, so either its service row or its
+            // proxy row is proof. A gateway's ID does not, so compare its name directly.
             (pod.gateway.is_none() || entry.name.as_ref() == Some(&registration.name))
                 && row_keys(&registration)
                     .chunks(2)
@@ -332,8 +333,8 @@ impl Ledger {
         if !(name_error.keeps_registered && is_registered) {
             return Err(Box::new(Notice::failure(&registration.pod, name_error.reason)));
         }
-        // Post no event for a terminating pod, because its ServiceAccount is often deleted too. Nor post one if listing ServiceAccounts
-        // failed: that is logged once for all pods.
+        // Post a warning event, with two exceptions. A terminating pod's ServiceAccount is often deleted with it, and a failure to list
+        // ServiceAccounts is logged once for all pods.
         if pod.health != Health::Terminating && cluster.accounts_listed {
             let message = format!(
                 "The pod stays registered as service {}, but {}.",

@@ -6,7 +6,8 @@ use super::{
 };
 use types::Str;
 
-/// Returns the primary Service among the Services that select `pod`. Its cluster IP and name represent the pod in the mesh.
+/// Picks the pod's primary Service from the Services that select it. The primary Service's cluster IP and name represent the pod in the
+/// mesh.
 pub(super) fn primary<'a>(
     pod: &Workload,
     name: Option<&Str>,
@@ -27,8 +28,8 @@ pub(super) fn primary<'a>(
     })
 }
 
-/// Returns the service name of a single-service pod. With ACLs the default must be the ServiceAccount name, because login grants that
-/// identity.
+/// Returns the service name of a single-service pod. With ACLs, it defaults to the ServiceAccount name, because login grants the service
+/// identity of that name.
 pub(super) fn name(pod: &Workload, selecting: &[&KubeService], acls: bool) -> Str {
     let explicit =
         pod.names.first().or(acls.then_some(&pod.service_account)).or(pod.kubernetes_service.as_ref());
@@ -37,7 +38,8 @@ pub(super) fn name(pod: &Workload, selecting: &[&KubeService], acls: bool) -> St
     }
     let names_match = pod.first_container == pod.service_account || pod.first_container == pod.pod.name;
     match primary(pod, None, selecting) {
-        // The name of a NodePort or LoadBalancer Service, such as `dashboard-nodeport`, is usually not the application's name.
+        // Prefer a container that is named like the pod or its ServiceAccount over a NodePort or LoadBalancer Service. Such a Service, like
+        // `dashboard-nodeport`, is rarely named after the application.
         Some(service) if service.kind == ServiceType::ClusterIp || !names_match => service.name.clone(),
         _ => pod.first_container.clone(),
     }

@@ -71,8 +71,8 @@ pub struct Registration {
 }
 
 impl Cluster {
-    /// Returns a pod's registration, or `None` if the pod is deleted, finished or has no address. A pod keeps the name
-    /// `registered_as`, because its certificate and open connections use it.
+    /// Returns a pod's registration, or `None` if the pod is deleted, finished or has no address. `registered_as` is the pod's current
+    /// service name. The pod keeps it, because its certificate and open connections use that name.
     ///
     /// # Errors
     /// The pod cannot be registered.
@@ -219,8 +219,8 @@ impl Cluster {
             ..Role::default()
         };
         let mut config = pod.proxy_config.clone();
-        // Older servers reject `LocalServicePorts` but accept its legacy encoding in `Config`. Invalid ports are ignored here,
-        // because they already fail the service row.
+        // Encode the local ports in `Config`, the legacy form, because older servers reject `LocalServicePorts`. Invalid ports can be
+        // skipped here, because the servers reject the service row anyway.
         let mut stored = ServiceProxy::default();
         if !ports.is_empty()
             && stored.set_local_ports(&ports).is_ok()
@@ -277,8 +277,8 @@ impl Cluster {
         registration.instances.extend([application, sidecar]);
     }
 
-    /// Returns tagged addresses that map the IPv4 addresses of the pod and its Services to their IPv6 counterparts. An IPv6 address is
-    /// routed through the mesh whenever its IPv4 counterpart is.
+    /// Returns tagged addresses that map the IPv4 addresses of the pod and its Services to their IPv6 counterparts. The proxy uses them to
+    /// route an IPv6 address like its IPv4 counterpart.
     fn ipv6_addresses(&self, pod: &Workload) -> Vec<(Str, TaggedAddress)> {
         let services =
             self.selecting(pod).into_iter().filter_map(|service| service.ipv4().zip(service.ipv6()));
@@ -293,7 +293,7 @@ impl Cluster {
 
     fn upstream(&self, upstream: &Upstream) -> UpstreamRow {
         let local = upstream.partition.is_none() && upstream.peer.is_none() && upstream.datacenter.is_none();
-        // Without Consul namespaces, the services of all Kubernetes namespaces are in `default`.
+        // If Consul namespaces are off, drop an upstream's namespace that names a Kubernetes namespace. All services are then in `default`.
         let flattened = |name: &str| {
             local && self.settings.namespaces == NamespaceMapping::Off && self.namespaces.contains(name)
         };

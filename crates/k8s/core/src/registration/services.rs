@@ -145,7 +145,7 @@ impl Services<'_> {
         let mut problems = Vec::new();
         for service in self.selecting {
             let is_redirected = redirected(self.pod, service, &self.exposed).next().is_some();
-            // Mesh pods call the primary Service through the mesh even if other clients bypass the proxy.
+            // Report the primary Service even if its ports bypass the proxy, because mesh pods still call it through the mesh.
             let is_primary = service.name == self.primary.name;
             let applies =
                 |field: &&IgnoredField| is_redirected || (is_primary && **field != IgnoredField::ExternalIps);
@@ -171,8 +171,8 @@ impl Services<'_> {
         Some(self.notice("MeshServicePort", format!("{problem} {remedy}")))
     }
 
-    /// Checks that a non-primary Service can be an alias. A virtual IP routes to the default port of any instance, so the Service
-    /// must select all instances and target only that port.
+    /// Checks that a non-primary Service's cluster IP can be another virtual IP of the mesh service. A virtual IP routes to the default
+    /// port of any instance, so the Service must select all instances and target only that port.
     fn check_alias(&self, service: &KubeService) -> Result<(), String> {
         if !service.covers(self.primary) {
             return Err(format!("it may select only some instances of service {}", self.name));

@@ -39,8 +39,8 @@ pub struct TokenOwner {
 }
 
 impl LoginToken {
-    /// Returns the token's pod if `method` in `partition` issued the token. Auth method names are not unique across partitions and
-    /// datacenters, so the token's `Local` flag must also equal `local`.
+    /// Returns the token's pod if the auth method `method` in `partition` issued the token. The token's `Local` flag must also equal
+    /// `local`, because another datacenter may have an auth method of the same name.
     pub fn owner(&self, method: &str, partition: &str, local: bool) -> Option<TokenOwner> {
         let own_partition = if self.partition.is_empty() { DEFAULT } else { &self.partition };
         if self.auth_method != method || own_partition != partition || self.local != local {

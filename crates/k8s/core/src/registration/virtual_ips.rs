@@ -24,7 +24,7 @@ const ADDRESSES_MAX: usize = 8;
 pub(super) enum Rank {
     /// The Service is the pod's primary Service and has the same name as the mesh service.
     SameName,
-    /// The mesh service's router was built from the Service's routes. This claim needs no pods.
+    /// The mesh service has a `service-router` built from Gateway API routes attached to the Service. This claim needs no pods.
     Routed,
     Primary,
     Alias,
@@ -81,9 +81,10 @@ pub struct VirtualIps {
 }
 
 impl VirtualIps {
-    /// Adopts the previous controller's assignments from the first catalog snapshot. Later calls do nothing.
+    /// Initializes the virtual IP assignments from the first catalog snapshot, as the previous controller left them. Later calls do
+    /// nothing.
     ///
-    /// Catalog rows show only the address of each pod's primary Service. Any other address that is no longer claimed is removed when the
+    /// Catalog rows show only the address of each pod's primary Service. Other addresses that no pod claims any more are removed when the
     /// service's address list is rewritten.
     pub fn adopt(&mut self, snapshot: &Snapshot) {
         if std::mem::replace(&mut self.adopted, true) {
@@ -112,7 +113,8 @@ impl VirtualIps {
         }
     }
 
-    /// Replaces the routers. The servers may have dropped the assignment of a router that was deleted and recreated.
+    /// Replaces the routers, and schedules a rewrite of the virtual IPs for each changed one. The servers may have dropped the virtual IPs
+    /// of a router that was deleted and recreated.
     pub fn set_routers(&mut self, routers: Routers) {
         for (service, router) in &routers.0 {
             if self.assigned.contains_key(service) && self.routers.0.get(service) != Some(router) {
@@ -145,7 +147,8 @@ impl VirtualIps {
         }
         let mut ranked: BTreeMap<Service, Vec<(Rank, &Str)>> = BTreeMap::new();
         for (service, ips) in &self.assigned {
-            // Withdraw the address of a Service that is no longer an alias, if the mesh service still has pods.
+            // An unclaimed address stays assigned while its Service exists. It is withdrawn if it was assigned only for a router, or if it
+            // was an alias and the mesh service still has pods.
             let is_kept = |ip: &&Str| {
                 let is_withdrawn = self.routed.contains(*ip)
                     || self.aliases.contains(*ip) && has_pods.contains(&(&service.0, &service.1));
@@ -191,7 +194,7 @@ impl VirtualIps {
     }
 }
 
-/// Picks the claimant with the Service's name, or else the best-ranked one. Returns `None` on a tie.
+/// Picks the mesh service with the best-ranked claim to an address. A tie gives `None`, except between services named like the Service.
 fn winner(claimants: &Claimants<'_>) -> Option<(Rank, Service)> {
     let (rank, namespace, name) = claimants.first()?;
     let is_clear =

@@ -205,7 +205,7 @@ fn sidecar_variable<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     variables.find(|variable| variable.name == name)?.value.as_deref()
 }
 
-/// Returns the exposed paths from the annotation, plus paths for the probes that an old sidecar cannot run.
+/// Returns the exposed paths from the annotation. If the sidecar is too old to run probes, adds paths that make Envoy serve them.
 fn exposed_paths(pod: &Pod, settings: Option<&sidecar::Settings>) -> Result<Option<Box<str>>, Invalid> {
     const KEY: &str = "exposed-paths";
     let annotations = Annotations(pod.metadata.annotations.as_ref());

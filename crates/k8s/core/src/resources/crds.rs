@@ -4,8 +4,8 @@ use super::{GROUP, KINDS, Kind, PEERING_KINDS, REGISTRATION, VERSION, external::
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// Makes the API server keep unknown fields, so that they fail the sync. A silently pruned field could have been an access
-/// restriction.
+/// Makes the API server keep unknown fields, so that the controller can reject the resource. Otherwise they are silently pruned, even if
+/// one was meant to restrict access.
 const KEEP_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 const RULES: &str = "x-kubernetes-validations";
 

@@ -96,8 +96,8 @@ pub(super) fn shape() -> Shape {
     )
 }
 
-/// Deserializes from a `spec` and serializes as a catalog registration request, whose keys are case-insensitive. Fields that need no
-/// default or renaming pass through.
+/// The `spec` of a `Registration`. It also serializes as a catalog registration request, because that API ignores key case. Fields that
+/// need no default or renaming pass through in `rest`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Registration {
@@ -257,7 +257,8 @@ struct NamespaceRules<'a> {
 
 /// Builds JSON ACL rules that let a terminating gateway represent each linked service that has a `Registration`.
 ///
-/// Linking a service to the gateway is not enough. Otherwise, any user who can create a namespaced resource could impersonate any service.
+/// A link without a `Registration` grants nothing. Otherwise, anyone who can create a TerminatingGateway in some namespace could
+/// impersonate any service.
 pub fn gateway_rules(
     gateway: &Gateway,
     registrations: &[&Registration],

@@ -222,7 +222,8 @@ impl Resource {
                     format!("Secret {secret_name} does not exist or has no key {key}"),
                 );
             }
-            // A token is single-use, so do not resubmit it, even if the controller stopped before writing the status.
+            // Do not resubmit a token that the active peering was established with, because tokens are single-use. The status may not show
+            // this, if the controller stopped before writing it.
             let in_use = state == "ACTIVE" && meta.k8s_token_digest == Some(digest(token));
             if !in_use && (!is_own || !recorded || raised) {
                 return Step::Establish;

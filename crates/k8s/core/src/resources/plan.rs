@@ -77,7 +77,7 @@ impl Owner {
         self.owns(entry) && entry.header.meta.release.is_some()
     }
 
-    /// Like `wrote`, but also true for entries from this datacenter's consul-k8s controller, which records no release.
+    /// Like `wrote`, but also true for entries that consul-k8s wrote in this datacenter. Those entries record no release.
     fn owns(&self, entry: &Stored) -> bool {
         let Signature { datacenter, release, .. } = &entry.header.meta;
         datacenter.as_ref() == Some(&self.datacenter)
@@ -103,7 +103,7 @@ pub struct Claims<'a> {
     pub losers: Vec<&'a Resource>,
     /// Deleted resources that are waiting for the target's removal, oldest first.
     pub leaving: Vec<&'a Resource>,
-    /// Resources deleted with their CRD. Their finalizers are removed, and the target is kept.
+    /// The resources that were deleted together with their CRD. Their finalizers are removed, but the Consul object is kept.
     pub released: Vec<&'a Resource>,
 }
 
@@ -133,7 +133,7 @@ impl<'a> Claims<'a> {
         all
     }
 
-    /// Whether the target must be deleted: its resource was deleted, and no other resource for it has been accepted.
+    /// Whether the Consul object must be deleted. True if its resource was deleted and no other resource for it has been accepted.
     pub fn abandoned(&self) -> bool {
         self.leaving.first().is_some_and(|first| {
             self.winner.is_none_or(|winner| {
@@ -184,8 +184,8 @@ pub struct Step<'a> {
 /// Compares all resources of a kind in one Consul namespace with the stored entries. An entry is deleted only if its resource was deleted
 /// individually, not together with its CRD.
 ///
-/// `owned_before` returns whether a resource has ever owned its entry. Such a resource does not re-adopt the entry from another cluster.
-/// Otherwise two clusters with the same annotated manifest would overwrite each other forever.
+/// `owned_before` returns whether a resource has ever owned its entry. Such a resource does not take the entry back from another cluster.
+/// Otherwise two clusters whose manifests both ask to adopt the entry would overwrite each other forever.
 pub fn entries<'a>(
     kind: &Kind,
     namespace: &str,

@@ -8,7 +8,8 @@ pub const REQUESTS_MAX: usize = 10;
 /// The HTTP path of a rewritten TCP probe. It equals the sidecar's readiness path, which [`Probe::exposed_path`] relies on.
 pub const TCP_PATH: &str = "/ready";
 
-/// One application probe. Because its listener is unauthenticated, the request is fixed and only the status is returned.
+/// An application probe that the sidecar runs for the kubelet. The probe's listener is unauthenticated, so callers cannot alter the request
+/// and see only the status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Probe {
@@ -40,9 +41,10 @@ impl Probe {
         decode(path) == decode(self.path())
     }
 
-    /// Builds the `Expose.Paths` entry that makes Envoy serve the listener if the sidecar is too old to run probes.
+    /// Builds an `Expose.Paths` entry that makes Envoy serve this probe's listener port, for a sidecar that is too old to run probes.
     ///
-    /// A TCP probe then tests the proxy instead of the application, and an HTTPS probe fails. Older injectors behaved the same way.
+    /// With that fallback, a TCP probe tests the proxy instead of the application, and an HTTPS probe fails. Older injectors behaved the
+    /// same way.
     pub fn exposed_path(&self, ready_port: u16) -> Option<Value> {
         let port = match &self.http {
             Some(http) if http.tls => return None,

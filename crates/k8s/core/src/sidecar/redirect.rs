@@ -120,11 +120,11 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Builds the rules, also excluding the proxy's own traffic and ports, the ports that Services expose, and the Kubernetes API
-    /// server.
+    /// Builds the pod's rules. Besides `excluded`, these bypass the proxy: its own traffic and ports, the ports that Services expose, and
+    /// the Kubernetes API server.
     ///
-    /// IPv6 is redirected only to the built-in proxy, and only if IPv6 addresses are registered. Without them, the proxy would treat
-    /// calls to mesh services as passthrough traffic.
+    /// IPv6 is redirected only to the built-in proxy, and only if IPv6 addresses are registered. Without them, the proxy would treat calls
+    /// to mesh services as passthrough traffic.
     ///
     /// # Errors
     /// The registration has no inbound port, or invalid exposed ports.
@@ -168,7 +168,8 @@ impl Rules {
         !self.ipv6
     }
 
-    /// Reports the parts of the rules that came from the registration, which can change after installation.
+    /// Describes the parts of the rules that came from the registration. The registration can change later, while the installed rules
+    /// cannot.
     pub fn report(&self) -> Installed {
         Installed { exposed_ports: self.exposed.iter().flat_map(|(first, last)| *first..=*last).collect() }
     }
@@ -188,8 +189,8 @@ impl Rules {
         script(&[INBOUND, INBOUND_REDIRECT, OUTPUT, OUTPUT_REDIRECT, DNS_REDIRECT], &rules)
     }
 
-    /// The input for `ip6tables-restore --noflush`. Refused connections fail immediately, so that a dual-stack client falls back to
-    /// IPv4.
+    /// Returns the input for `ip6tables-restore --noflush`. If IPv6 is not proxied, the rules refuse its connections at once, so that a
+    /// dual-stack client falls back to IPv4.
     pub fn ipv6(&self) -> String {
         let [inbound, outbound] =
             if self.ipv6 { [self.inbound_port, self.outbound_port] } else { [CLOSED_PORT; 2] };
@@ -248,7 +249,7 @@ pub fn is_applied(saved: &str) -> bool {
     saved.lines().any(|line| line.starts_with("-A PREROUTING ") && line.ends_with(INBOUND))
 }
 
-/// Whether the saved rules contain the redirection chains, which survive a table flush.
+/// Whether the output of `iptables-save` declares the redirection chains. Flushing the table removes their rules but not the chains.
 pub fn has_chains(saved: &str) -> bool {
     let mut declared = saved.lines().filter_map(|line| line.strip_prefix(':')?.split(' ').next());
     declared.any(|chain| chain == INBOUND_REDIRECT || chain == OUTPUT_REDIRECT)

@@ -19,7 +19,7 @@ pub struct State {
     /// The [`fingerprints`] of the trusted CA certificates. Empty without TLS or with the system trust store, and `None` if the CA
     /// file is unreadable.
     pub ca_fingerprints: Option<BTreeSet<String>>,
-    /// The application's default port, if the application is bound only to addresses that the proxy does not connect to.
+    /// The application's default port, if the proxy cannot reach it because the application is bound only to other addresses.
     pub unreachable_port: Option<u16>,
 }
 

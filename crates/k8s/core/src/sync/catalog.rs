@@ -104,7 +104,8 @@ pub struct NodeServices {
     services: Vec<ServiceRow>,
 }
 
-/// Uses wider integer types than [`Instance`], because other clients may also register services on the node.
+/// A service instance as read from the catalog. Its integer types are wider than in [`Instance`], because other clients may register any
+/// values on the node.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct ServiceRow {

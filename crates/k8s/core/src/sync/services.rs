@@ -60,7 +60,7 @@ pub fn desired<'a>(
         match Template::new(config, owner, &origin, service, spec) {
             Ok(None) => {}
             Ok(Some(template)) => {
-                // Validate the namespace here: the servers' error for an invalid name looks like an outage, which would block the
+                // Validate the namespace before writing. The servers' error for an invalid name looks like an outage, and would block the
                 // sync of all Services.
                 if let Err(reason) = types::validate::owner_name("Consul namespace", &consul_namespace) {
                     desired.problems.insert(origin, reason.to_string());

@@ -56,7 +56,7 @@ pub(super) fn add(
             }
         }
     }
-    // A rejected plan that could not be decoded matches no listener, so list it separately.
+    // List the remaining rejected configurations as listeners of their own. They could not be decoded, so they matched no listener.
     summary.listeners.extend(rejected.into_iter().map(|(name, why)| Listener {
         name,
         rejected: Some(why),

@@ -22,7 +22,7 @@ constants!(FilterType {
 pub(in crate::gateway_api) struct RuleSpec {
     #[serde(default)]
     pub(in crate::gateway_api) matches: Vec<MatchSpec>,
-    /// Decoded separately, so that if the action is malformed the matches still identify the requests to fail.
+    /// Decoded separately from the matches. If the action is malformed, the matches still say which requests must fail.
     #[serde(flatten)]
     pub(in crate::gateway_api) action: Isolated<Action>,
 }

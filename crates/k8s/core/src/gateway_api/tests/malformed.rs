@@ -101,7 +101,7 @@ fn mutations(value: &Value, typos: bool) -> Vec<Value> {
     all
 }
 
-/// Whether each listener, rule and backend is either unchanged or denies everything that it matched.
+/// Whether `after` allows no more than `before`: each listener, rule and backend is unchanged or denies everything that it matched.
 fn is_no_wider(before: &Value, after: &Value) -> bool {
     let each = |list: &str, denies: fn(&Value) -> bool| {
         items(&after[list]).iter().all(|item| items(&before[list]).contains(item) || denies(item))

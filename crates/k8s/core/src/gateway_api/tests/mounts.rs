@@ -68,7 +68,7 @@ fn a_change_of_listeners_names_no_certificate_that_a_serving_pod_lacks() {
 
 #[test]
 fn a_listener_that_keeps_its_name_is_served_throughout_any_sequence_of_changes() {
-    // Each state names the Secret of listener `x`, then of listener `y`.
+    // The two characters of a state name the Secrets of listeners `x` and `y`. `-` means that the listener is absent.
     let states = ["a-", "-a", "-b", "ba", "aa"];
     let pairs = states.iter().flat_map(|second| states.map(|third| [*second, third]));
     for [second, third] in pairs {
