@@ -26,7 +26,7 @@ use tokio::{
 
 /// How often each destination's backups are listed to update the metrics. The backup interval applies if it is shorter.
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
-/// How much earlier than a destination's due time a snapshot may have been requested and still be reused by that destination.
+/// A destination reuses a snapshot that was requested at most this long before its own backup was due.
 const SHARE_WINDOW: Duration = Duration::from_millis(500);
 
 /// An instance's role in the leader election.
@@ -93,7 +93,7 @@ impl<'a> Backups<'a> {
         if failures.is_empty() { Ok(()) } else { Err(BackupError { failures }) }
     }
 
-    /// Makes backups on schedule until a destination has failed `max_failures` times and no backup is in progress. `is_leader` is
+    /// Makes backups on schedule. Returns once a destination has failed `max_failures` times and no backup is in progress. `is_leader` is
     /// checked before each deletion. Call [`Self::step_down`] afterwards, even after cancellation.
     pub async fn lead(&self, client: &Client, is_leader: impl AsyncFn() -> bool) {
         self.role.set(Role::Leader);

@@ -13,7 +13,7 @@ pub(crate) const NAME_PREFIX: &str = "consul-";
 /// A stored backup, verified or not.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Stored {
-    /// Increases in write order. It is Unix time in nanoseconds unless a clock has jumped.
+    /// The backup's ID, which increases with each write. It is Unix time in nanoseconds unless a clock has jumped.
     pub(crate) id: u64,
     pub(crate) size: u64,
     /// The modification time in the storage.
@@ -21,15 +21,15 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Estimates when the backup was taken, as the earlier of its ID and its modification time. Either can be too late: the ID after a
-    /// clock jump, the modification time after a copy.
+    /// Estimates when the backup was taken, using the earlier of its ID and its modification time. A clock jump can inflate the ID, and
+    /// copying the file advances its modification time.
     pub(crate) fn taken_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.modified_ms.min(self.id / NANOS_PER_MS)).filter(|taken| *taken <= now_ms + CLOCK_SKEW_MS)
     }
 }
 
-/// Returns a backup's file name. It matches Consul's `consul-*.snap`, which storage policies rely on. A suffix marks Praetor's backups, so
-/// that retention never deletes backups made by Consul's snapshot agent. Consul may be unable to restore any others.
+/// Returns a backup's file name. It matches Consul's pattern `consul-*.snap`, which storage policies rely on. The suffix keeps retention
+/// from deleting the backups of Consul's snapshot agent, which may be the only ones that Consul can restore.
 pub(crate) fn name(id: u64) -> String {
     format!("{NAME_PREFIX}{id:019}-praetor.snap")
 }

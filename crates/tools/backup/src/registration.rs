@@ -37,9 +37,9 @@ impl<'a> Registration<'a> {
         Self { backups, id, registered: None, error: None }
     }
 
-    /// Registers with the client's token and keeps the checks current until `work` ends. Failures do not affect `work`.
+    /// Registers the service and keeps its checks current until `work` ends. Registration failures do not affect `work`.
     ///
-    /// An update in progress is completed, because a cancelled registration could still take effect after [`Self::remove`].
+    /// A request that is in flight when `work` ends is awaited. If cancelled, it could still take effect after [`Self::remove`].
     pub async fn keep_during<T>(&mut self, client: &Client, work: impl Future<Output = T>) -> T {
         let ended = Notify::new();
         let work = async {

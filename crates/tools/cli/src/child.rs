@@ -27,7 +27,7 @@ pub(crate) enum Stdin<'a> {
 pub(crate) struct ChildProcess(Group);
 
 impl ChildProcess {
-    /// Starts `words` as a shell command, or as a program with arguments. A guarded child is killed when this process dies.
+    /// Starts `words` as a shell command, or as a program with arguments. With `is_guarded`, the child is killed when this process dies.
     pub(crate) async fn start(
         words: &[String],
         shell: bool,
@@ -124,8 +124,8 @@ impl Signals {
         signal::Signals::new(&all).map(Self).map_err(|e| format!("cannot listen for signals: {e}"))
     }
 
-    /// Waits for a signal and returns the signal to send to a child. SIGINT is passed through. All others become SIGTERM, because a
-    /// child may treat them as a reload request. Cancel safe.
+    /// Waits for a signal, and returns the signal to forward to the child. SIGINT is forwarded as is. The others become SIGTERM, because a
+    /// child might reload instead of stopping on them. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         match self.0.next().await {
             Signal::Interrupt => Signal::Interrupt,

@@ -14,7 +14,7 @@ pub trait Local {
     /// The message with which the agent would exit.
     fn check_startup(&self, config: &config::RuntimeConfig) -> Result<(), String>;
 
-    /// Returns the host requirements of an agent that this host may not meet.
+    /// Returns warnings about requirements of the agent that this host may not meet.
     fn host_problems(&self, _config: &config::RuntimeConfig) -> Vec<String> {
         Vec::new()
     }

@@ -18,7 +18,7 @@ const EQUIVALENTS: [(&str, &str); 8] = [
     ("services list", "catalog services"),
 ];
 
-/// Sets of synonyms. Each command group uses one word of a set.
+/// Sets of words with the same meaning, such as `list` and `ls`. If the user types one, another from its set is suggested.
 const SYNONYMS: [&[&str]; 6] = [
     &["list", "ls"],
     &["read", "get", "show", "describe"],

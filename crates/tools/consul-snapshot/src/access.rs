@@ -1,7 +1,7 @@
 //! Converts ACL objects.
 //!
-//! A policy can deny what another allows, so dropping only that policy could widen access. Everything that links to a dropped policy
-//! is therefore dropped too: its roles, their tokens, and the auth methods that can bind them.
+//! If a policy cannot be converted, everything that links to it is dropped too: its roles, their tokens, and the auth methods that can bind
+//! them. Dropping only the policy could widen access, because it may deny what another policy allows.
 
 use crate::{
     Result,
@@ -88,7 +88,8 @@ fn same_rules(a: &str, b: &str) -> bool {
 
 impl Access {
     pub(crate) fn token(&mut self, mut record: Value, out: &mut Output<'_>) -> Result<()> {
-        // Older Consul versions store a legacy token type. Drop the field if the token's policy links already express it.
+        // Drop the legacy `Type` field that older Consul versions store. Keep it only for a management token that lacks the management
+        // policy.
         let is_management = |link: &Value| link.text("ID").is_ok_and(|id| id == GLOBAL_MANAGEMENT);
         if record.text("Type")? != "management" || record.list("Policies")?.iter().any(is_management) {
             record.take("Type");

@@ -15,7 +15,8 @@ const SERIAL_GAP: u64 = 1 << 32;
 pub(crate) struct Ca {
     config: Option<CaConfig>,
     roots: Vec<CaRoot>,
-    /// All past and current keys of the built-in CA provider. Only a secondary datacenter's intermediate key comes with a certificate.
+    /// All past and current keys of the built-in CA provider. A key has a certificate here only if it is a secondary datacenter's
+    /// intermediate key.
     keys: Vec<CaProviderState>,
     serial: u64,
 }
@@ -96,7 +97,8 @@ impl Ca {
         }
     }
 
-    /// Finds the private key of the certificate that signs leaves. Consul's key IDs cannot be used, as they differ between versions.
+    /// Finds the private key that signs leaf certificates, by trying each key against the certificate. Consul's key IDs differ between
+    /// versions.
     fn signing_state(&self, active: &CaRoot) -> std::result::Result<CaProviderState, String> {
         let newest = active.intermediate_certs.last().map(|pem| pem.trim());
         let found = self.keys.iter().find_map(|key| {
@@ -109,7 +111,7 @@ impl Ca {
                 ..Default::default()
             })
         });
-        // A secondary datacenter without a usable key gets a new intermediate from the primary.
+        // A secondary datacenter may lack a usable key, because it can get a new intermediate from the primary.
         let is_secondary = self.keys.iter().any(|key| !key.root_pem.is_empty());
         found.or_else(|| is_secondary.then(CaProviderState::default)).ok_or_else(|| {
             let (kind, bits) = (&active.private_key_type, active.private_key_bits);

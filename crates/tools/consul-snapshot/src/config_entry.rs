@@ -16,7 +16,8 @@ use types::{
     record::RaftIndex,
 };
 
-/// Decodes a config entry record into its kind and entry. The record is a raw value that holds the kind and a request.
+/// Decodes a config entry record into its kind and entry. The record is a byte string with two nested values: the kind, and a request that
+/// holds the entry.
 pub(crate) fn unwrap(record: &Value) -> Result<(Str, Value)> {
     let mut raw = record.as_bytes("it")?;
     let kind = Str::new(String::from_utf8_lossy(value::read(&mut raw)?.0.as_bytes("its kind")?));
@@ -98,7 +99,7 @@ fn add(json: &Json, tenancy: &Tenancy, index: RaftIndex, out: &mut Output<'_>) -
             ..ConfigEntry::new(EntryKind::ServiceIntentions, &name)
         };
         entry.body = EntryBody::ServiceIntentions(Box::new(deny_all(json)));
-        // Compute the precedences. Validation errors can be ignored, because the entry only denies.
+        // Compute the precedence of each source. Ignore validation errors: storing the entry is safe, because it only denies.
         let _refused = entries::prepare_stored(&mut entry);
         out.add(Row::Entry(entry))?;
     }

@@ -83,7 +83,7 @@ struct Pending {
     peerings: Peerings,
 }
 
-/// Writes Consul's state to `out` in Praetor's snapshot format, all but its [head](Converted::head).
+/// Converts Consul's state to Praetor's snapshot format and writes it to `out`. The caller must prepend the [head](Converted::head).
 ///
 /// # Errors
 /// The input is damaged, or reading or writing fails.
@@ -132,8 +132,8 @@ impl Pending {
                     record.text("Key")? == "intention-format" && record.text("Value")? == "config-entry";
                 Ok(())
             }
-            // Keep only a tombstone's index. Tombstones exist to stop query indexes from going backwards, and after a restore every query
-            // index is at least the snapshot's highest index.
+            // Drop tombstones, but count their indexes towards the snapshot's highest index. That keeps query indexes from going backwards
+            // after the restore, which is all that tombstones are for.
             Kind::Tombstone => out.index_of(&record).map(|_index| ()),
             // Safe to skip: free virtual IPs are recomputed, federation states are republished, and incomplete chunked writes were
             // never acknowledged.

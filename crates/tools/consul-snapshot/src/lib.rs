@@ -1,9 +1,9 @@
 //! Reads the state in Consul's snapshots: a MessagePack header, then records of one type byte and one MessagePack value.
 //!
-//! [`convert`] streams the records into Praetor's snapshot format and reports each [`Loss`]. [`walk`] visits them unconverted.
-//! The archive around the state is read by the `archive` crate.
+//! [`convert`] streams the records into Praetor's snapshot format and reports each [`Loss`]. [`walk`] visits them unconverted. The
+//! `archive` crate reads the archive that contains the state.
 //!
-//! Rows are loaded as state and keep their indexes. Where Consul stores the shapes of its HTTP API, the decoders of `api` read them.
+//! Converted rows keep their Raft indexes. Records that have the same shape as in Consul's HTTP API are decoded by the `api` crate.
 
 mod access;
 mod ca;

@@ -77,8 +77,8 @@ impl Nodes {
     }
 }
 
-/// Decodes a registration. An unknown field is reported as a loss, but the row is kept, because dropping a check would make a failing
-/// service look healthy.
+/// Decodes a catalog registration. An unknown field is removed and reported as a loss. The row itself is kept, because dropping a check
+/// could make a failing service look healthy.
 fn decode(
     mut record: Value,
     kind: &'static str,

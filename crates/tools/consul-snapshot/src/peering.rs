@@ -207,8 +207,8 @@ impl Peerings {
     }
 
     pub(crate) fn finish(mut self, out: &mut Output<'_>) -> Result<()> {
-        // Detect peers that have the same trust domain but different roots. Proxies keep one root set per trust domain, so such
-        // peers could impersonate each other.
+        // Drop a trust bundle if another peer has the same trust domain but different roots. Proxies keep one root set per trust domain, so
+        // such peers could impersonate each other.
         let mut roots_of_domain = BTreeMap::new();
         for peering in self.peerings {
             let bundle = self.bundles.remove(&(peering.partition.clone(), peering.name.clone()));

@@ -1,6 +1,7 @@
 //! Imports AWS App Mesh from Kubernetes objects, AWS CLI documents or CloudFormation templates.
 //!
-//! A virtual node becomes a service or a subset. A virtual service becomes a router in front of its nodes. A backend becomes an intention.
+//! A virtual node becomes a service or a subset. A virtual service becomes a `service-router` in front of its nodes. Each backend of a node
+//! becomes an intention.
 
 mod gateways;
 mod matches;
@@ -66,7 +67,8 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
     injection(cx);
     cx.note("callers without a proxy are refused; set MutualTLSMode = \"permissive\" on services that the old mesh still calls");
     if !is_open && !nodes.all.is_empty() {
-        // Add a note instead of a wildcard deny intention, which would also block cluster services that are not in the input.
+        // App Mesh limits a node to its backends. Only report that: a wildcard deny intention would also block services that are not in the
+        // input.
         let text = "nodes can also call services that are not their backends, unless default_intention_policy is \"deny\"";
         cx.notes.push(differs("VirtualNode", "spec.backends", text));
         if Directory::new(cx, "Mesh").objects.is_empty() {

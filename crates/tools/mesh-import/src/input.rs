@@ -15,8 +15,8 @@ use types::names::DEFAULT;
 /// The maximum total size of the input.
 pub const INPUT_BYTES_MAX: usize = 128 << 20;
 
-/// The AWS CLI's kinds, each with its key in `describe` output. A kind's name field is its key plus `Name`. To classify a document, take
-/// the first kind whose name field is present.
+/// The App Mesh kinds, each with its key in the AWS CLI's `describe` output. A kind's name field is that key plus `Name`. The order
+/// matters: a document has the first kind whose name field it contains.
 const AWS_KINDS: [(&str, &str); 7] = [
     ("Route", "route"),
     ("GatewayRoute", "gatewayRoute"),

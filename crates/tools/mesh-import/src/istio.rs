@@ -1,7 +1,8 @@
-//! Istio's objects as config entries.
+//! Converts Istio objects to config entries.
 //!
-//! Routes of Istio and of the Gateway API are read into one form ([`route`]) and written as routers ([`router`]) or as routes of API
-//! gateways ([`gateway_route`]). Policies come last, because they depend on the protocols and gateways that routing settled.
+//! Istio and Gateway API routes are read into a common form ([`route`]). They are written as `service-router` entries ([`router`]) or as
+//! API gateway routes ([`gateway_route`]). Policies are converted last, because they depend on the protocols and gateways that result from
+//! the routes.
 
 mod authorization;
 mod authorizer;

@@ -1,7 +1,8 @@
 //! Converts Istio, Gateway API and App Mesh objects to config entries.
 //!
-//! [`convert`] reads the input, runs the converters of one [`Source`], and returns validated entries in an order that a server accepts,
-//! with a report of what was not converted. The result never allows more than the source did. Pure: the caller reads and writes files.
+//! [`convert`] runs the converters of one [`Source`]. It returns validated entries in an order that a server accepts, and a report of what
+//! was not converted. The entries never allow more traffic than the source mesh did. The crate does no I/O: the caller reads and writes
+//! files.
 
 mod app_mesh;
 mod budget;
@@ -74,7 +75,8 @@ pub struct Options {
     pub callers: Vec<String>,
     /// Service accounts and the services that run with them, each `NAME` or `NAMESPACE/NAME`.
     pub service_accounts: Vec<(String, String)>,
-    /// Values for CloudFormation templates, each by the name of a parameter, an export or `RESOURCE.ATTRIBUTE`. `FILE:NAME` applies to one file.
+    /// Values for CloudFormation templates, keyed by the name of a parameter, the name of an export, or `RESOURCE.ATTRIBUTE`. A key of the
+    /// form `FILE:NAME` applies only to that file.
     pub parameters: Vec<(String, String)>,
 }
 

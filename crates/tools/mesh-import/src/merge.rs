@@ -1,7 +1,7 @@
 //! Merges imported entries with a cluster's stored entries.
 //!
-//! Fields that the import does not set are kept, and named lists are merged by name. A caller named in the import gets no more access
-//! than either side grants. A caller named only in the stored entry keeps its rule.
+//! Fields that the import does not set are kept, and lists of named items are merged by name. In intentions, a caller that the import names
+//! gets no more access than either entry grants. A caller named only in the stored entry keeps its rule.
 
 use crate::{Import, Level, Note, output::tree, validate::State};
 use entries::lint::label;
@@ -189,7 +189,7 @@ fn matching_source<'a>(
     levels.into_iter().find_map(|(owner, name)| {
         let get =
             |group: &Str| sources.get(&(peer.clone(), group.clone(), owner.clone(), name.clone())).copied();
-        // In this map, sources with a sameness group and no peer sort directly after sources with neither.
+        // Scan the sources that have a sameness group and no peer. They sort directly after the sources that have neither.
         let grouped = sources.range(("".into(), "\0".into(), Tenancy::default(), "".into())..);
         let mut grouped = grouped.take_while(|(key, _)| peer.is_empty() && key.0.is_empty());
         get(group)
@@ -214,8 +214,8 @@ fn intentions(
         return Err("the stored entry requires a different JWT; -overwrite replaces it".to_owned());
     }
     let (old_sources, new_sources) = (by_caller(&old.sources, owner), by_caller(&new.sources, owner));
-    // Stored intentions from a named caller to `*` still apply. Intentions from a wildcard caller are only defaults, which imported
-    // entries override.
+    // Keep honouring stored intentions from a named caller to the destination `*`. Those from a wildcard caller are only defaults, which
+    // the import overrides.
     let mut general = by_caller(&body(ANY).sources, owner);
     general.retain(|caller, _| caller.3 != ANY);
     let mut callers = new_sources.clone();

@@ -153,7 +153,8 @@ impl Object {
 
 /// A field of an object, which may be absent. `null` counts as absent.
 ///
-/// A getter returns `None` or nothing for an absent field. It does the same for a value of the wrong type, which it also reports as lost.
+/// Getters return `None` or an empty value for an absent field. A value of the wrong type is treated as absent, and is also reported as
+/// lost.
 #[derive(Clone)]
 pub(crate) struct Field<'a> {
     pub object: &'a Object,

@@ -91,7 +91,7 @@ fn hcl(entry: &ConfigEntry) -> String {
     out
 }
 
-/// Quotes an HCL string. The `$` of `${` is escaped, because HCL would keep the following text verbatim, including escapes.
+/// Quotes an HCL string. The `$` of `${` is escaped, because HCL does not process escape sequences inside `${...}`.
 fn quoted(text: &str) -> String {
     let mut out = String::from('"');
     for (i, c) in text.char_indices() {

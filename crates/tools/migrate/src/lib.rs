@@ -2,9 +2,9 @@
 //!
 //! [`check`] lists what would differ or not work in Praetor, and [`copy`] copies one cluster to another.
 //!
-//! Both read a cluster (`cluster`, `read`) into objects whose form is the same for both products (`object`, `shape`). The logic
-//! is pure: `carry` refuses objects that would mean something else in the destination, and `copy::plan` compares source, destination
-//! and the record of earlier copies.
+//! Both read a cluster (`cluster`, `read`) and normalize its objects to a form common to both products (`object`, `shape`). The decisions
+//! involve no I/O. `carry` rejects objects that would mean something else in the destination. `copy::plan` compares the source, the
+//! destination and the record of earlier copies.
 
 mod carry;
 mod cause;

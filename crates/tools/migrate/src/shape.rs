@@ -35,9 +35,9 @@ fn each(row: &mut Value, key: &str, change: impl FnMut(&mut Value)) {
 /// How to order the list fields of an ACL object or namespace.
 #[derive(Clone, Copy, PartialEq)]
 enum Order {
-    /// Used for comparisons, because some Consul and Praetor versions reorder these lists.
+    /// Sorted for comparison, because some Consul and Praetor versions reorder these lists.
     Sorted,
-    /// For writes, because tools such as Ansible report a different order as a change.
+    /// The cluster's own order, used for writes. Tools such as Ansible would report a different order as a change.
     AsListed,
 }
 
@@ -169,7 +169,7 @@ fn in_order(kind: Kind, scope: &Scope, mut row: Value, order: Order) -> Option<(
     Some((Id::new(kind, scope, &name), object))
 }
 
-/// For a `default` namespace, only the ACL defaults are copied. If it has no ACL defaults, the namespace is treated as absent.
+/// Converts a namespace. For the `default` namespace, only its ACL defaults are copied, so it counts as absent if it has none.
 fn namespace(scope: &Scope, mut row: Value, order: Order) -> Option<Object> {
     let mut acls = row["ACLs"].clone();
     let mut needs = links(&mut acls, "PolicyDefaults", Kind::Policy, scope, order);
@@ -232,7 +232,8 @@ fn query(scope: &Scope, row: Value) -> (Id, Object) {
     (id, query)
 }
 
-/// Whether an agent runs on this node from `/v1/internal/ui/nodes`. The agent's node metadata can appear before `serfHealth`.
+/// Whether an agent runs on `node`, a row of `/v1/internal/ui/nodes`. Also checks the node metadata, which can appear before the
+/// `serfHealth` check.
 pub(crate) fn has_agent(node: &Value) -> bool {
     items(&node["Checks"]).iter().any(|check| text(check, "CheckID") == "serfHealth")
         || node["Meta"].get("consul-network-segment").is_some()
@@ -248,8 +249,8 @@ pub(crate) fn is_agent(object: &Object) -> bool {
     object.hold == Some(Hold::Skip(AGENT))
 }
 
-/// Converts an external node and its services in one namespace to `/v1/catalog/register` bodies. Checks are registered together with
-/// their node or service, which would otherwise appear healthy in the meantime.
+/// Converts an external node and its services in one namespace to `/v1/catalog/register` bodies. Each body includes its checks, so that a
+/// node or service never appears healthy before its checks are registered.
 pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec<(Id, Object)> {
     let name = text(row, "Node");
     let node = Id::new(Kind::Node, &scope.top(), name);

@@ -171,8 +171,8 @@ fn s3(
             endpoint(&format!("s3.{region}.{domain}")).map_err(ConfigError::RegionEndpoint)?
         }
     };
-    // Choose the addressing style as the AWS SDKs do. Virtual-hosted style fails for an IP endpoint, or for a bucket name that a
-    // wildcard certificate cannot cover.
+    // Use virtual-hosted addressing where it works, as the AWS SDKs do. It fails for an IP endpoint, and for a bucket name that the
+    // endpoint's wildcard certificate cannot cover.
     let is_label = name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
     let host = url.domain().filter(|_| is_label && !values.is_true("aws-s3-force-path-style"));
     let host = host.map(|domain| format!("{name}.{domain}"));

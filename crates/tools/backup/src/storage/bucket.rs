@@ -19,7 +19,8 @@ use object_store::{
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// The multipart upload part size. Each destination buffers one part. The largest archive fits in S3's limit of 10,000 parts.
+/// The part size of a multipart upload, of which each destination buffers one. At this size, the largest archive fits in S3's limit of
+/// 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
 /// The timeout for sending one part of a multipart upload, and for a stalled response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -68,8 +69,8 @@ impl Bucket {
             };
         }
         let ours = |object: &ObjectMeta| Some(stored(plan::id_of(object.location.filename()?)?, object));
-        // List only keys with the backup name prefix, because `object_store` fails a listing that contains a key such as
-        // `prefix//name`.
+        // List only keys that start like a backup's name. An unrelated key such as `prefix//name` would make `object_store` fail the whole
+        // listing.
         let prefix = self.path.clone().join(plan::NAME_PREFIX);
         let (mut all, mut page_token) = (Vec::new(), None);
         loop {

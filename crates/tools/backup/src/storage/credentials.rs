@@ -11,8 +11,8 @@ use serde_json::Value;
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::Instant};
 
-/// Shorter than any credential's remaining life: AWS rotates credentials at least five minutes before they expire, and Google's tokens last
-/// at least ten minutes.
+/// How long credentials are cached. They stay valid for longer: AWS rotates credentials at least five minutes before they expire, and
+/// Google's tokens last at least ten minutes.
 const CACHE_TTL: Duration = Duration::from_secs(180);
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The types of Google's credential files that `object_store` cannot read.

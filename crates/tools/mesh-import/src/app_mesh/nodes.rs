@@ -42,7 +42,8 @@ pub(super) struct Nodes<'a> {
 /// A node's service discovery key. Nodes with the same key belong to the same service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Discovery<'a> {
-    /// This variant sorts first, so that Kubernetes services win name conflicts and keep the names that their pods register under.
+    /// A Kubernetes Service. This variant sorts first, so that such a service wins name conflicts and keeps the name that its pods register
+    /// under.
     Kubernetes(Name),
     Host {
         name: Name,
@@ -154,7 +155,8 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
     Nodes { directory, all: all.into_values().collect(), by_service }
 }
 
-/// Returns the services, where known, of unresolved nodes that may require client certificates.
+/// Returns the services of the virtual nodes that could not be evaluated from their template and may require client certificates. Skips a
+/// node whose service is unknown.
 pub(super) fn unresolved<'a>(cx: &Context<'a>) -> Vec<(Name, &'a Object)> {
     let service = |object: &'a Object| match discovery(cx, 0, object).0 {
         Discovery::Kubernetes(name) | Discovery::Host { name, .. } => Some((name, object)),

@@ -66,7 +66,7 @@ pub(super) fn read<'a>(
         field.get("name").skip();
         Some((field.get("priority").u32(), route(&field, port, nodes)?))
     };
-    // Routes without a priority keep their position, unless an earlier, shorter prefix would shadow them.
+    // Sort by priority. A route without one keeps its position, but moves ahead of an earlier, shorter prefix that would shadow it.
     let mut prefixes = HashMap::<Str, usize>::new();
     let mut keyed = Vec::new();
     for (i, (priority, route)) in fields.filter_map(read).enumerate() {

@@ -52,7 +52,7 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, nodes: &Nodes<'a>, names: &mut S
     let mut all = read(cx, &directory, nodes);
     name(cx, &mut all, nodes, names);
     all.iter_mut().for_each(|service| settle_protocol(cx, service, nodes));
-    // A splitter or redirect diverts all traffic to its service, so neither can be used on a service that other routes target.
+    // Find the services that other routes target. They cannot get a splitter or redirect, which would divert those routes' traffic too.
     let mut shared = HashSet::new();
     for service in &all {
         for route in &service.routes {
@@ -330,8 +330,8 @@ pub(super) fn backends<'a>(
             }
             let targets: BTreeSet<&Name> =
                 service.targets().map(|target| &nodes.all[target].service).collect();
-            // Intentions are enforced at the target services. Transparent proxies also need an intention for the virtual service they
-            // dial.
+            // Allow the caller at each target service, where intentions are enforced. A transparent proxy also needs an intention for the
+            // virtual service that it dials.
             let in_front = !targets.is_empty() && !nodes.by_service.contains_key(&service.name);
             if !in_front && !targets.is_empty() && !targets.contains(&service.name) {
                 service.object.spec().get("provider").todo(format!(

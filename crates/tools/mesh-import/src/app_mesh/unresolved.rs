@@ -7,7 +7,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// The names of the routers or gateways that have an unresolved route. An empty name matches all.
+/// The names of the routers or gateways with a route that could not be evaluated from its template. An empty name stands for all of them.
 pub(super) struct Incomplete<'a>(BTreeSet<&'a str>);
 
 impl<'a> Incomplete<'a> {
@@ -16,8 +16,8 @@ impl<'a> Incomplete<'a> {
         Self(cx.objects(UNRESOLVED, kind).iter().map(|route| route.scope[1].as_str()).collect())
     }
 
-    /// Whether all routes of a router or gateway must be dropped, because they could capture requests meant for an unresolved route. If so,
-    /// adds a note.
+    /// Whether all routes of a router or gateway must be dropped, and adds a note if so. That is the case if one of its routes is
+    /// unresolved, because the others could capture that route's requests.
     pub fn closes(&self, parent: &Object) -> bool {
         let closes = self.0.contains("") || self.0.contains(aws_name(parent).as_str());
         if closes {

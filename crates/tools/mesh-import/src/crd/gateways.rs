@@ -155,8 +155,8 @@ impl Writer<'_> {
         compact(json!({ "name": object_name(&to.name), "namespace": namespace }))
     }
 
-    /// Returns a route's parent references to listeners that pass `accepts`. If the Gateway has more listeners than the entry, a
-    /// reference to the whole gateway is expanded per listener, so that the route does not attach to a redirect-only listener.
+    /// Returns a route's parent references to the listeners that pass `accepts`. If the Gateway has extra listeners that only redirect, a
+    /// reference to the whole gateway becomes one per listener, so that the route does not attach to the extra ones.
     pub(super) fn parents(
         &self,
         parents: &[ResourceReference],

@@ -119,8 +119,8 @@ impl Writer<'_> {
 
     /// Whether the pair `exact /a` and `prefix /a/` can be written as one `PathPrefix`.
     ///
-    /// It cannot if a shorter prefix of the path was converted to a regular expression. The match with the longest value wins, so that
-    /// expression could outrank the pair unless the pair becomes an expression too.
+    /// It cannot if a shorter prefix of the path was converted to a regular expression. The longest match value wins, so that expression
+    /// could outrank a `PathPrefix`. The pair must then become an expression too.
     fn keeps_segments(&self, rule: &HttpRule, prefix: &HttpMatch) -> bool {
         let value = prefix.path.value.as_str();
         let is_below = value.char_indices().any(|(end, _)| self.index.text_prefixes.contains(&value[..end]));
@@ -177,7 +177,8 @@ impl Writer<'_> {
         let redirects_prefix =
             filters.policy.redirect.as_ref().is_some_and(|redirect| !redirect.prefix_rewrite.is_empty());
         if !is_exact || (redirects_prefix && kind == "RegularExpression") {
-            // Omitting a rule that restricts access would pass its requests to a broader rule.
+            // A rule that restricts access becomes a 503 response instead of being omitted, which would pass its requests to a broader
+            // rule.
             let guards = filters.jwt.is_some() || rule.services.is_empty();
             let text = format!(
                 "an HTTPRoute cannot match pseudo-headers or one name twice, or redirect part of a path segment; {}",

@@ -1,7 +1,7 @@
 //! Converts the App Mesh resources of CloudFormation templates into AWS CLI documents.
 //!
-//! Templates are evaluated offline, so a value can be unknown. [`restrict`] substitutes a more restrictive value where possible.
-//! Otherwise the resource is put in the group [`UNRESOLVED`], and the converter fails closed for whatever it could have restricted.
+//! Templates are evaluated offline, so a value can be unknown. [`restrict`] substitutes a more restrictive value where possible. Otherwise
+//! the resource gets the API group [`UNRESOLVED`], and the converter denies whatever the resource might have restricted.
 
 mod conditions;
 mod functions;
@@ -51,7 +51,7 @@ pub(super) fn read(
         found.template(stack);
         costs.push((stack.template().file, budget.used().minus(before)));
     }
-    // Report after all templates are evaluated, because `Fn::ImportValue` evaluates parts of other templates.
+    // Report missing values only after all templates are evaluated, because `Fn::ImportValue` evaluates parts of other templates.
     stacks.all().for_each(|stack| found.advice(stack));
     budget.check(costs.into_iter(), str::to_owned)?;
     // Reject unused parameter values, because a misspelt name would silently leave the default in effect.
@@ -221,7 +221,8 @@ impl Found<'_> {
         };
         let (group, body) = match outcome {
             Ok(body) => (AWS_CLI, body),
-            // An unresolved mesh can use the defaults: its only restriction, the egress filter, drops traffic by default.
+            // Convert an unresolved Mesh with default settings. That is safe, because its only restriction, the egress filter, drops
+            // traffic by default.
             Err(gap) if kind == "Mesh" => {
                 replaced = vec![(gap, "it counts as a mesh that drops egress")];
                 (AWS_CLI, Value::Absent)

@@ -1,8 +1,9 @@
 //! Converts AuthorizationPolicy to intentions.
 //!
-//! Istio combines all policies of a workload, whereas only the most specific intention source applies. Each source therefore gets the
-//! complete list of permissions for its callers. A condition that cannot be evaluated or expressed fails closed: it matches in a DENY
-//! rule, and does not match in an ALLOW rule.
+//! Istio combines all policies of a workload, but among intentions only the most specific source applies. Each source therefore gets the
+//! complete list of permissions for its callers.
+//!
+//! A condition that cannot be evaluated or expressed fails closed: it matches in a DENY rule, and does not match in an ALLOW rule.
 
 mod custom;
 mod gateway;
@@ -54,7 +55,8 @@ fn combine<'p, 'a>(
         );
     }
     let restricted = !allows.is_empty();
-    // In ambient mode a request must pass the waypoint's policies, regardless of the pod-level policies.
+    // If a waypoint has an ALLOW policy (one with `targetRefs`), ignore the pod-level ones. In ambient mode, they cannot admit a request
+    // that the waypoint denies.
     let is_attached = |policy: &Policy<'_>| !target_refs(&policy.object.spec()).is_empty();
     if allows.iter().any(|(policy, all_pods)| *all_pods && is_attached(policy)) {
         for (policy, _) in allows.extract_if(.., |(policy, _)| !is_attached(policy)) {
@@ -96,8 +98,8 @@ impl<'a> Converter<'_, 'a> {
         let applying = |found: Vec<&(usize, bool)>| -> Applying<'_, 'a> {
             found.into_iter().map(|(i, all_pods)| (&policies[*i], *all_pods)).collect()
         };
-        // Intentions for the destination `*` cannot have `Permissions`. A service therefore needs its own entry unless access depends only
-        // on the caller's identity.
+        // Find the services that need their own intentions entry. The destination `*` cannot have `Permissions`, so it suffices only where
+        // access depends on the caller's identity alone.
         let mut services = self.covered(issuers);
         services.extend(self.covered(&scoped).into_iter().filter(|service| {
             plaintext.contains(service)

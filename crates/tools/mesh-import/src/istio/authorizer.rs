@@ -57,7 +57,7 @@ impl Provider {
     pub fn for_gateway(&self) -> EnvoyExtension {
         let mut arguments = self.extension.arguments.as_ref().map(Opaque::to_json).unwrap_or_default();
         arguments["ProxyType"] = "api-gateway".into();
-        // Agents of release 0.2.0 would skip an inbound extension on a gateway.
+        // Declare the extension as outbound, because agents of release 0.2.0 skip an inbound extension on a gateway.
         arguments["ListenerType"] = "outbound".into();
         EnvoyExtension { arguments: Some(Opaque::from_json(&arguments)), ..self.extension.clone() }
     }

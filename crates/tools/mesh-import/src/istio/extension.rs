@@ -231,7 +231,7 @@ impl<'a> Converter<'_, 'a> {
         if is_everywhere {
             self.cx.entries.proxy_defaults(object).envoy_extensions.push(extension);
         }
-        // Targets that the selector only possibly matches do not get the Wasm module, so fail closed: they deny all requests.
+        // Return the targets that the selector may or may not match. They do not get the Wasm module, so they must deny all requests.
         (!possible_targets.is_empty()).then_some((object, possible_targets))
     }
 }

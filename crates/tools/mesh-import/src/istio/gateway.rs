@@ -233,7 +233,7 @@ impl<'a> Gateway<'a> {
         } else if selector.iter().all(is_known) && (self.has_pods || namespace.is_none()) {
             Coverage::All
         } else {
-            // The gateway's pods may have other labels or live elsewhere: an Istio Gateway selects pods in all namespaces.
+            // The selector may still match: the pods may have more labels, and an Istio Gateway's pods can be in any namespace.
             Coverage::Unknown
         }
     }

@@ -1,8 +1,8 @@
 //! Preserves Istio's route order at an API gateway.
 //!
-//! Istio tries routes in order, while an API gateway tries the most specific match first. Where possible, extra matches compensate for the
-//! difference, which keeps the entries compatible with Gateway API objects and earlier releases. Otherwise every rule of the gateway gets a
-//! priority.
+//! Istio tries routes in order, while an API gateway tries the most specific match first. Where possible, extra matches make the two orders
+//! agree. Otherwise every rule of the gateway gets a priority. Extra matches are preferred because they also work with Gateway API objects
+//! and earlier releases.
 
 use super::{
     Converter,
@@ -76,8 +76,8 @@ fn gateway_order(route: &Route<'_>) -> impl Ord + use<> {
     (Reverse(precedence(route)), route.number)
 }
 
-/// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices. False for a blocking route that matches
-/// everything only because its conditions could not be converted; that route must stay first.
+/// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices. A blocking route does not count if it
+/// matches everything only because its conditions could not be converted, as it must keep its position.
 fn is_catch_all(route: &Route<'_>) -> bool {
     let http = &route.http;
     matches!(path_of(http), ("prefix", "/") | ("regex", ".*"))
@@ -151,8 +151,8 @@ impl Order {
         })
     }
 
-    /// Records one host's routes from the object at `position`. Sets `needs_priorities` if specificity would misorder them relative to the
-    /// routes of earlier objects.
+    /// Records one host's routes from the object at `position`. Sets `needs_priorities` if the gateway's most-specific-first order would
+    /// differ from Istio's order relative to the routes of earlier objects.
     pub(super) fn add(
         &mut self,
         (port, listener): (u32, usize),
@@ -231,7 +231,8 @@ impl Converter<'_, '_> {
         }
     }
 
-    /// Adds 404 rules for nested host patterns, because Istio tries only the routes of the longest matching pattern.
+    /// Adds a 404 rule for each host pattern that a broader pattern covers. Istio tries only the routes of the longest matching pattern, so
+    /// unmatched requests must not reach the broader one.
     fn close_nested_patterns(&mut self, index: usize) {
         let gateway = &mut self.gateways[index];
         let mut by_listener = BTreeMap::<usize, Vec<String>>::new();

@@ -76,8 +76,8 @@ fn enclosing<'m, 'a>(outer: &'m [Match<'a>], (inner, audience): &Match<'a>) -> V
     outer.iter().filter(encloses).collect()
 }
 
-/// Intersects the matches of a delegate VirtualService with the matches of its root. `outer` holds the root's matches twice: as read for
-/// forwarding rules, and as read for blocking rules.
+/// Intersects the matches of a delegate VirtualService with the matches of its root. `outer` holds two versions of the root's matches: the
+/// first for rules that forward, the second for rules that block.
 ///
 /// The pairs are counted first, so that nothing is built if the routes would exceed the budget.
 fn join<'a>(root: &Field<'a>, outer: &[Matches<'a>; 2], rules: Vec<Rule<'a>>) -> Vec<Rule<'a>> {

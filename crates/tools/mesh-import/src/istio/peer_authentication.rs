@@ -75,7 +75,7 @@ impl<'a> Converter<'_, 'a> {
         }
         let covered = self.covered(&policies);
         let plaintext = covered.into_iter().filter(|service| self.write_modes(service, &policies)).collect();
-        // Permissive mode in `proxy-defaults` cannot enforce intentions on plaintext, so it must not be used for a service that has
+        // Use mesh-wide permissive mode only if nothing restricts access. Set in `proxy-defaults`, it lets plaintext callers bypass
         // intentions.
         let all = || policies.iter().flat_map(|(_, policies)| policies).map(|(policy, _)| policy);
         let is_open = !guarded
@@ -106,7 +106,7 @@ impl<'a> Converter<'_, 'a> {
     /// Writes the mTLS modes of a service. Returns whether it admits plaintext on any port.
     fn write_modes(&mut self, service: &Name, policies: &Scoped<Policy<'a>>) -> bool {
         let mut applying: Vec<_> = policies.of_service(service).collect();
-        // A policy that restricts some of the pods is applied to the whole service.
+        // If a policy requires mTLS on only some of the service's pods, apply it to the whole service.
         let is_restricted = applying.iter().any(|(policy, whole)| !whole && policy.permissive == Some(false));
         applying.retain(|(_, whole)| *whole != is_restricted);
         let Some((first, _)) = applying.first() else { return false };

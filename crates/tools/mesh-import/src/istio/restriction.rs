@@ -1,4 +1,4 @@
-//! Computes the scope of a restricting policy conservatively, including every target that the input does not rule out.
+//! Computes the scope of a policy that restricts access. To fail closed, the scope includes every target that the input does not rule out.
 
 use super::{
     Converter,
@@ -33,7 +33,7 @@ impl<'a> Converter<'_, 'a> {
         scope
     }
 
-    /// Returns the additional targets that a restricting policy may select, and must therefore also cover.
+    /// Returns the targets outside `scope` that a policy might also select. A policy that restricts access must cover them too.
     pub(super) fn further_targets(
         &self,
         selector: &Field<'a>,

@@ -166,7 +166,7 @@ impl<'a> Route<'a> {
     }
 }
 
-/// Expands each of a rule's matches with `read`. For a rule without matches, `read` gets one absent field. A match with an
+/// Converts each of a rule's matches with `read`. For a rule without matches, `read` is called once with an absent field. A match with an
 /// unconvertible condition is dropped, unless the rule `blocks` requests.
 pub(crate) fn matches_of<'a, T>(
     rule: &Field<'a>,
@@ -328,8 +328,8 @@ impl<'a> Converter<'_, 'a> {
         services.into_iter().filter_map(|service| self.protocol(service)).find(|protocol| *protocol != "tcp")
     }
 
-    /// Sets `protocol` on all of a route's services, as a discovery chain requires. If a backend has another protocol, the route
-    /// returns 503.
+    /// Sets `protocol` on all of a route's backends, because a discovery chain must have one protocol. If a backend already has another,
+    /// the route is changed to return 503.
     pub(super) fn settle_route(&mut self, route: &mut Route<'a>, protocol: &'static str) {
         let field = &route.field;
         let mut differs = |service: &Name| self.settle_protocol(service, protocol, field.object) != protocol;

@@ -134,7 +134,7 @@ impl<'a> Converter<'_, 'a> {
                 self.cx.entries.splitter(service, origin).splits = splits(backends, service);
             }
             _ => {
-                // Prefer a synthetic service with a splitter, which needs no Praetor-only field.
+                // Prefer a synthetic service with a `service-splitter`, because splits inside a route are a Praetor-only field.
                 let name = Name::new(&origin.namespace, &format!("{}-split-{}", origin.name, route.number));
                 let shares = splits(backends, &name);
                 let is_usable = match self.cx.entries.get(EntryKind::ServiceSplitter, &name) {

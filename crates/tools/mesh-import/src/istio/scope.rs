@@ -54,7 +54,8 @@ impl<T: Clone> Scoped<T> {
         self.at(&Target::Service(service.clone())).iter().chain(self.of_namespace(&service.namespace))
     }
 
-    /// Returns the items for a gateway. Namespace-wide items are included only if inserted with a [`Converter::restriction_scope`].
+    /// Returns the policy items for a gateway. A namespace-wide item is included only if its targets came from
+    /// [`Converter::restriction_scope`].
     pub fn of_gateway(&self, index: usize) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
         self.at(&Target::Gateway(index)).iter().chain(self.at(&Target::Mesh))
     }
@@ -192,7 +193,8 @@ impl<'a> Converter<'_, 'a> {
         let whole = labels.len() == 1;
         let target = |namespace: &String| {
             let service = Name::new(namespace, app);
-            // A Service with this name in the input selects different pods, so the policy must not grant access to that Service.
+            // If the input has a Service of this name, it selects other pods. Mark the match as partial, so that the policy grants no
+            // access to it.
             let whole = whole && !cluster.services.contains_key(&service);
             (Target::Service(service), whole)
         };

@@ -61,7 +61,8 @@ impl<'a> Converter<'_, 'a> {
                 let Some(host) = field.str() else { continue };
                 if let Some(service) = self.cluster_service(host, object) {
                     let text = format!("the Service {service} has this name and takes precedence");
-                    // Istio may prefer a ServiceEntry in the caller's namespace to a Service elsewhere: report that as a difference.
+                    // If the Service is in another namespace, report a difference, because Istio may prefer a ServiceEntry in the caller's
+                    // namespace.
                     if service.namespace == object.namespace {
                         field.ignored(text);
                     } else {
@@ -224,8 +225,8 @@ impl<'a> Converter<'_, 'a> {
         })
     }
 
-    /// Adds intentions that allow the namespaces that the ServiceEntry is exported to. Wildcard intentions would otherwise apply to
-    /// the destination.
+    /// Adds intentions that admit callers from the namespaces that the ServiceEntry is exported to. Without them, the wildcard intentions
+    /// would apply to this destination.
     fn admit_callers(&mut self, name: &Name, exported: Option<&[&str]>, object: &'a Object) {
         let has = |name: &Name| self.cx.entries.get(EntryKind::ServiceIntentions, name).is_some();
         if has(name) || (exported.is_none() && !has(&Name::new(&name.namespace, "*"))) {

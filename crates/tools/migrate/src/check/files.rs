@@ -48,7 +48,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
         }
     };
     let Built { config, mut warnings } = built;
-    // These errors do not stop an agent from starting, but it then cannot join or sign certificates.
+    // Report `retry_join` and CA provider problems as errors. The agent would start, but could not join or sign certificates.
     let mut errors: Vec<_> =
         config::auto_join::problems(&config).into_iter().map(|problem| problem.message).collect();
     let primary = ["", config.node.datacenter.as_str()].contains(&config.node.primary_datacenter.as_str());

@@ -1,7 +1,8 @@
 //! Prevents conflicting copies between the same clusters.
 //!
-//! A `-follow` process writes a marker key to the destination's KV store. Processes on one host are also excluded by a lock on the state
-//! directory. While we hold that lock, a marker that names our state directory can only have been left by a killed process.
+//! A `-follow` process writes a marker key, which names its state directory, to the destination's KV store. It also locks that directory
+//! against other processes on the host. A marker that names the directory that this process has locked was therefore left by a killed
+//! process.
 
 use crate::{Cluster, Error, cluster::refusal, select::OWN_PREFIX};
 use http::Method;
@@ -21,7 +22,8 @@ pub(super) async fn check(cluster: &Cluster, source: &str, owner: &str, follow: 
     let problem = match answer.status {
         404 => return Ok(()),
         200 if answer.body == owner.as_bytes() => return Ok(()),
-        // A one-time copy tolerates a 403 on the marker key: it cannot cause a replication loop, and its token may cover only a few keys.
+        // A one-time copy may proceed without reading the marker key. It cannot cause a replication loop, and its token may cover only a
+        // few keys.
         403 if !follow => return Ok(()),
         200 => format!(
             "another `migrate copy -follow` between these clusters writes to it. Stop that first; if it no longer runs, \

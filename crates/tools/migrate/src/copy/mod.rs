@@ -114,7 +114,7 @@ pub async fn run(
     outcome
 }
 
-/// Returns the names of both clusters for the record and the marker key. Fails if they are the same cluster.
+/// Returns a name for each cluster, used in the record of copied objects and in the marker key. Fails if they are the same cluster.
 async fn names(
     (source, dest): (&Cluster, &Cluster),
     from: &Profile,
@@ -123,7 +123,7 @@ async fn names(
     if from.id != to.id {
         return Ok((from.id.clone(), to.id.clone()));
     }
-    // A cluster restored from the other's snapshot has the same ID, so compare the servers.
+    // Equal IDs may also mean that one cluster was restored from the other's snapshot, so compare their servers.
     let (ours, theirs) = (source.servers().await?, dest.servers().await?);
     if !ours.is_disjoint(&theirs) {
         return Err(Error::Fatal("the source and the destination are the same cluster".into()));
@@ -242,7 +242,8 @@ impl Copier<'_> {
         let mut round = Round { watches, took: started.elapsed(), ..Round::default() };
         if let Some(followed) = self.followed.as_ref().filter(|_| group == Group::Kv) {
             round.age = followed.compared.elapsed();
-            // After a scheduled full comparison the next copy is incremental, so it needs no throttling.
+            // Do not pause after a scheduled full comparison. The pause normally matches `took`, but the next copy is incremental and
+            // cheap.
             if is_scheduled {
                 round.took = Duration::ZERO;
             }
@@ -353,7 +354,7 @@ impl Copier<'_> {
             let planner =
                 Planner { group, source: &source, dest: &dest, record, options, accessor, written: &written };
             let mut plan = only.map_or_else(|| planner.plan(), |ids| planner.plan_for(ids.iter().collect()));
-            // A rejected write may succeed after later writes, because config entries depend on each other.
+            // Retry a rejected write as long as other writes make progress, because config entries depend on each other.
             let is_open =
                 |step: &&Step| outcomes.get(step).is_none_or(|outcome| outcome.is_err() && progress);
             let steps: Vec<Step> = plan.steps.iter().filter(is_open).cloned().collect();
@@ -366,7 +367,7 @@ impl Copier<'_> {
             }
             let done = self.write(&steps, &source, &dest, &mut outcomes).await?;
             progress = !done.is_empty();
-            // The servers store KV entries unmodified, so skip reading back a possibly large KV store.
+            // After a fully successful KV copy, skip reading back the possibly large store. The servers store KV entries unmodified.
             if self.options.dry_run || (group == Group::Kv && done.len() == steps.len()) {
                 done.iter().for_each(|step| plan::simulate(step, &source, &mut dest));
             } else {

@@ -1,7 +1,7 @@
-//! Plans writes from the source, the destination and the record of earlier copies.
+//! Plans writes by comparing the source, the destination and the record of earlier copies.
 //!
-//! A plan includes a write only if its prerequisites already exist in the destination. Planning is repeated after each round of writes. For
-//! example, a token is linked to a policy only after that policy was read back.
+//! A plan includes a write only if its prerequisites already exist in the destination, so planning is repeated after each round of writes.
+//! For example, a token is linked to a policy only after that policy has been read back.
 
 use super::{
     Options,
@@ -154,13 +154,14 @@ impl<'a> Planner<'a> {
         plan
     }
 
-    /// The journal entry for `id`, with any pending write resolved against the destination's current object.
+    /// Returns what the record of earlier copies says about `id`. A pending write counts as done if the destination's object matches it.
     fn entry(&self, id: &Id, dest: Option<&Object>) -> Entry {
         let mut entry = self.record.entries.get(id).cloned().unwrap_or_default();
         let pending = entry.pending.take();
         match (dest, &mut entry.base) {
             (Some(dest), _) if pending.as_ref() == Some(&dest.digest) => return Entry::written(&dest.digest),
-            // The servers store KV entries unmodified, so a KV entry that differs from our write was changed by another client.
+            // After our write, accept the object as read back, because the servers may normalize it. They never modify a KV entry, so a
+            // difference there comes from another client.
             (Some(dest), Some(base)) if id.kind != Kind::Kv && self.written.contains(id) => {
                 base.1 = dest.digest.clone();
             }
@@ -230,7 +231,8 @@ impl<'a> Planner<'a> {
         if !scope.is_default() && !self.dest.scopes.contains(&scope) {
             return Err((Level::Error, "its namespace does not exist in the destination".into()));
         }
-        // Check only new links. An existing link grants nothing new, and must not block an update that removes other links.
+        // Refuse a new link to an object that differs between the clusters. Existing links are not checked: they grant nothing new, and
+        // must not block an update that removes other links.
         let is_new = |need: &&Id| !dest.is_some_and(|dest| dest.needs.contains(need));
         let link = source.needs.iter().filter(is_new).find(|need| context.differing.contains(need));
         let bound = || context.differing.iter().copied().find(|other| binds(id, source, other));
@@ -243,7 +245,8 @@ impl<'a> Planner<'a> {
         if dest.is_some() {
             return Ok(Some(Action::Update));
         }
-        // The secret may already exist if both clusters were started with the same `initial_management` token.
+        // Check for another token with the same secret, which exists if both clusters were started with the same `initial_management`
+        // token.
         match context.tokens_by_secret.get(source.text("SecretID")).filter(|_| id.kind == Kind::Token) {
             Some((twin, object)) if GRANTS.iter().all(|key| object.body[key] == source.body[key]) => {
                 Err((Level::Skip, format!("the destination's own {twin} has the same secret and links")))
@@ -308,8 +311,8 @@ fn binds(id: &Id, rule: &Object, other: &Id) -> bool {
         && matches
 }
 
-/// Returns a step's sort key. Token revocations come first, along with deletions that free the ID of a renamed prepared query. Other
-/// deletions come last, in reverse order.
+/// Returns a step's sort key. Tokens are deleted first, and so are prepared queries, whose ID a renamed query may need. Writes follow in
+/// dependency order, then the other deletions in reverse order.
 fn order(Step { action, id }: &Step) -> (u8, i32) {
     let entry = |name: &str| ENTRY_ORDER.iter().take_while(|kind| !name.starts_with(**kind)).count();
     let rank = id.kind as i32 * 100 + if id.kind == Kind::Config { entry(&id.name) as i32 } else { 0 };

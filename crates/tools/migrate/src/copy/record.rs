@@ -124,7 +124,7 @@ fn load(path: &Path) -> io::Result<Entries> {
         read => read?,
     };
     let mut entries = Entries::new();
-    // Ignore an unterminated last line. A crash truncated it before the corresponding write was sent.
+    // Ignore an unterminated last line. A crash cut it short, so the write that it describes was never sent.
     for (at, line) in text.split_inclusive(|byte| *byte == b'\n').filter(|l| l.ends_with(b"\n")).enumerate() {
         let damaged = |e| io::Error::other(format!("line {} is damaged: {e}", at + 1));
         let (id, entry) = serde_json::from_slice(line).map_err(damaged)?;

@@ -251,7 +251,7 @@ impl Writer<'_> {
     async fn large_key(&self, step: &Step) -> Result<Outcome, Error> {
         let (key, op) = (&step.id.name, self.kv_op(step));
         let op = &op["KV"];
-        // For a key with an empty, `.` or `..` segment, the agent would redirect the request to a different key.
+        // Refuse a key with an empty, `.` or `..` segment, because the agent would redirect the request to a different key.
         let unclean = key.strip_suffix('/').unwrap_or(key).split('/').any(|s| matches!(s, "" | "." | ".."));
         let value =
             STANDARD.decode(text(op, "Value")).ok().filter(|_| !unclean && step.action != Action::Delete);

@@ -1,7 +1,8 @@
 //! Finds the KV keys that changed since the last read, without reading unchanged keys.
 //!
-//! Praetor supports change queries. The fallback relies on a prefix listing's index, which is the index of the last write or deletion under
-//! the prefix. The search descends, one character at a time, into prefixes whose index has increased, and reads small prefixes in full.
+//! A Praetor cluster is asked with a change query. Otherwise the keys are found by a search: the index of a prefix listing is that of the
+//! last write or deletion under the prefix. The search descends, one character at a time, into prefixes whose index has increased, and
+//! reads small prefixes in full.
 
 use super::{Reader, Watch, names_params};
 use crate::{
@@ -58,7 +59,7 @@ impl KnownKeys {
         Self { scopes: listing.scopes.clone(), prefixes, keys }
     }
 
-    /// Reads and records the changes. After `None` or an error, a full read is required.
+    /// Reads the keys that changed since the last read, and remembers their indexes. After `None` or an error, a full read is required.
     pub(crate) async fn read_changes(
         &mut self,
         cluster: &Cluster,
@@ -238,7 +239,7 @@ fn under<'a>(known: &'a Indexes, prefix: &'a str, from: &str) -> impl Iterator<I
     rest.map(|(key, _)| key).take_while(move |key| key.starts_with(prefix))
 }
 
-/// A partition of a prefix into disjoint parts that cover both its current and its previously known keys.
+/// A KV prefix split into longer, disjoint prefixes. Together they cover its current keys and its previously known keys.
 #[derive(PartialEq, Eq, Debug)]
 struct Split {
     /// The key that equals the common prefix, if there is one.

@@ -135,7 +135,8 @@ pub(super) fn append(object: &mut Map<String, Value>, field_name: &str, new: Vec
     }
 }
 
-/// Whether `new`, from the flags, duplicates `old`, from the API. An API link has both ID and name, while a flag gives only one.
+/// Whether the list item `new`, from the flags, duplicates the stored item `old`. A stored policy or role link has both ID and name, while
+/// a flag gives only one.
 fn is_same(field_name: &str, old: &Value, new: &Value) -> bool {
     let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else { return false };
     let is_link = matches!(field_name, "Policies" | "Roles");

@@ -107,7 +107,8 @@ impl Object for Policy {
         Ok((client, id, policy))
     }
 
-    /// Scripts match Consul's status 500 error line, which has no reason, so the reason is printed on a separate line.
+    /// Builds the failure for a policy deletion. For status 500 the reason goes on a separate line, because scripts match Consul's error
+    /// line, which has no reason.
     fn delete_failure(action: String, mut error: ClientError) -> Failure {
         let hint = match &mut error {
             ClientError::Status { status: 500, body } if !body.is_empty() => Some(std::mem::take(body)),

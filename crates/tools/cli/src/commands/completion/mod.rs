@@ -1,8 +1,8 @@
-//! Shell completion: the `completion` commands print a script, which calls the program back for candidates.
+//! Shell completion: the `completion` commands print a script, which calls this program to get candidates.
 //!
-//! Candidates come from `clap_complete`'s engine. The scripts are our own: clap's cannot complete long flags with a single dash.
-//! The callback is bash's `complete -C` protocol (`COMP_LINE`), which Consul's `-autocomplete-install` also sets up in all
-//! three shells. When there are no candidates, the shell completes file names.
+//! Candidates come from `clap_complete`'s engine. Clap's scripts are not used, because they cannot complete long flags with a single dash.
+//! All three shells call the program with bash's `complete -C` protocol (`COMP_LINE`), as after Consul's `-autocomplete-install`. When
+//! there are no candidates, the shell completes file names.
 
 use super::{
     Command, Common, Context, Outcome, clap_tree,
@@ -90,7 +90,8 @@ fn candidates(line: &str, describe: bool) -> Option<String> {
     Some(lines.collect())
 }
 
-/// Whether `words` contain a positional argument or an unknown command. Unlike clap, the real parser accepts no flags after either.
+/// Whether `words` contain a positional argument or an unknown command. The CLI accepts no flags after those, although clap would suggest
+/// them.
 fn follows_argument(words: &[String]) -> bool {
     let (flags, used) = match table::find(words) {
         Some((Entry::Command(command), used)) => (command.all_flags(), used),

@@ -81,7 +81,7 @@ pub(super) fn with_stored(
     Ok(by_key.into_values().collect())
 }
 
-/// Returns a report's findings, plus the findings confirmed by querying the cluster. Uses only endpoints that every release has.
+/// Returns a report's findings, plus those of its suspected problems that the cluster confirms. Uses only endpoints that every release has.
 pub(super) fn confirm(client: &Client, report: Report) -> Result<Vec<Finding>, Failure> {
     let mut findings = report.findings;
     for (target, if_empty) in report.targets {

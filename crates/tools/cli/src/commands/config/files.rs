@@ -123,7 +123,7 @@ impl File {
 
     /// The location, as `FILE:LINE`, of a field of this config entry.
     pub(super) fn location_of(&self, field: &str) -> String {
-        // Intention sources are stored sorted by precedence, so their indexes do not match the file.
+        // Omit the line for an intention source. Sources are stored sorted by precedence, so their indexes do not match the file.
         let line = Document::new(&self.node).line_of(field).filter(|_| !field.contains("Sources["));
         location(&self.name, line)
     }

@@ -127,7 +127,7 @@ pub(super) fn request(
     )
 }
 
-/// Whether the plan may have `effect`. Errs towards true if the plan omits calls, or a call's access is conditional or unknown.
+/// Whether the plan may have `effect`. Returns true when in doubt: if the plan omits calls, or a call's access is conditional or unknown.
 fn has_effect(plan: &Plan, effect: &str) -> bool {
     let is_changed = plan.changes.iter().any(|change| change.action != Action::None);
     let may_have_effect = |call: &Call| {

@@ -57,9 +57,10 @@ pub(super) fn replace_envoy(session: &mut Context<'_, '_>, client: &Client, prox
     serve(options)
 }
 
-/// Sets the configuration sources of a registered proxy, and its bootstrap's listeners for metrics and readiness.
+/// Configures the built-in proxy for a registered proxy service: its configuration sources, and the metrics and readiness listeners from
+/// the Envoy bootstrap.
 ///
-/// The proxy needs only the HTTP API, so a problem with xDS or the bootstrap is a warning.
+/// The proxy can run on the HTTP API alone, so a problem with xDS or the bootstrap is only a warning.
 pub(super) fn configure(
     session: &mut Context<'_, '_>,
     client: &Client,
@@ -93,8 +94,8 @@ pub(super) fn configure(
     Ok(())
 }
 
-/// Returns the xDS server address. Unlike for Envoy, it does not default to `localhost`, because the HTTP address may point to a different
-/// agent.
+/// Returns the xDS server address, or fails if it is neither set nor discoverable. Unlike `connect envoy`, it does not fall back to
+/// `localhost`, which may be a different agent than the one at the HTTP address.
 fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xds, Failure> {
     if flag_or_env(session, "grpc-addr", "CONSUL_GRPC_ADDR").is_empty()
         && let Some(why) =

@@ -97,7 +97,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
                 let use_xds = !session.flags.text("grpc-addr").is_empty();
                 built_in::configure(session, &client, proxy, use_xds, &mut options)?;
             }
-            // The proxy's token may lack permission to read its node, so continue without a bootstrap.
+            // If the registration cannot be read, continue without a bootstrap. The proxy's token may lack permission to read its node.
             Err(failure) if !node.is_empty() => {
                 options
                     .warnings

@@ -160,7 +160,7 @@ fn login(session: &mut Context<'_, '_>) -> Outcome {
         "Meta": flags.map("meta"),
     });
     let client = session.client()?;
-    // Open the sink first, so that a failure does not leak a token that cannot be used or logged out.
+    // Open the sink file before logging in. Otherwise a failure to open it would leave a token that nobody can use or log out.
     let mut sink = Sink::open(&sink_file).map_err(sink_error)?;
     let token: LoggedIn = client
         .post("/v1/acl/login", client.scoped(Params::new()), body.to_string())

@@ -7,7 +7,7 @@ use types::{Str, entry::HttpMatch};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Outcome {
     Same,
-    /// The match takes some requests that an earlier match handled in App Mesh.
+    /// At an API gateway, the match wins some requests that an earlier match handled in App Mesh.
     Overtakes,
     /// An earlier match handled all of this match's requests in App Mesh.
     Unreachable,

@@ -1,7 +1,7 @@
 //! Combines the paths of a gateway route with the routes of its virtual service.
 //!
-//! App Mesh sends the rewritten request through the virtual router. An `http-route` bypasses any `service-router`, so each
-//! combination of gateway route and router route becomes one rule.
+//! App Mesh passes a gateway's rewritten request through the virtual router, but an `http-route` bypasses any `service-router`. Each pair
+//! of a gateway route and a router route therefore becomes one rule.
 
 use crate::{istio::gateway_route::named_match, object::Field};
 use types::{

@@ -69,7 +69,7 @@ impl<'a> Stacks<'a> {
                 }
             }
         }
-        // Reset the state, so that values needed only for export names are not reported.
+        // Forget the values that were missing while evaluating the export names. They are reported only if something else needs them too.
         Self { exports, progress: progress(), ..stacks }
     }
 

@@ -81,7 +81,8 @@ fn replace(value: Value, key: &str, field: &str, mut replaced: Option<&mut Repla
     }
 }
 
-/// Returns the properties to keep for an unresolved resource: the service discovery of a node that may require client certificates.
+/// Returns the properties to keep for an unresolved resource. A virtual node that may require client certificates keeps its service
+/// discovery. Everything else keeps nothing.
 pub(super) fn retained_properties(kind: &str, properties: &Value) -> Value {
     let (spec, verifies) = (properties.get("spec"), |listener: &Value| {
         !matches!(listener.get("tls").get("validation"), Value::Absent)

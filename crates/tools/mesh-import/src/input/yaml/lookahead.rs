@@ -2,7 +2,7 @@
 //!
 //! For valid YAML a count is never too high. It may be too low, so the parser enforces the item limit as well.
 
-/// The total scan allowance, as a multiple of the text length. Each nesting level rescans its own part.
+/// How many times the text's length may be scanned in total. Nested collections are scanned once per nesting level.
 const PASSES_MAX: usize = 4;
 
 /// The YAML style in which a list or map is written.

@@ -66,7 +66,7 @@ impl<'a> Converter<'_, 'a> {
         let is_whole = |(target, whole): &(Target, bool)| {
             *whole && matches!(target, Target::Service(_) | Target::Gateway(_))
         };
-        // Envoy would let traffic that the extension does not cover pass unchecked.
+        // Check for traffic that the extension does not cover, which Envoy would let through unchecked.
         let has_other_traffic = |(target, _): &(Target, bool)| match target {
             Target::Service(service) => {
                 let defaults = self.cx.entries.get(EntryKind::ServiceDefaults, service);

@@ -48,7 +48,8 @@ impl<'a> Converter<'_, 'a> {
         for listener in &mut gateway.listeners {
             let (port, http) = (listener.port(), listener.entry.protocol == "http");
             let found = by_port.entry(port).or_insert_with(|| {
-                // Policies match the gateway pods' port, which depends on the chart that installed them.
+                // Policies match the gateway pod's port, which depends on the chart that installed the gateway. Also consider 8080 for 80,
+                // and 8443 for 443.
                 let mapped = [(80, 8080), (443, 8443)]
                     .into_iter()
                     .filter(|_| gateway.origin.group != gateway_api::GROUP);

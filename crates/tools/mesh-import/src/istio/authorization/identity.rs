@@ -59,8 +59,8 @@ pub(super) fn glob_matches(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Whether `text` is a valid Kubernetes name. Other text must not become a source, because intentions ignore case and support
-/// wildcards.
+/// Whether `text` is a valid Kubernetes name. Only such names may become intention sources, because intentions ignore case and treat `*` as
+/// a wildcard.
 fn is_name(text: &str) -> bool {
     !text.is_empty()
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.".contains(&b))
@@ -184,8 +184,8 @@ pub(super) struct Directory {
     pub accounts: BTreeMap<Name, BTreeSet<Name>>,
     /// The services that run with each Kubernetes service account.
     pub services: BTreeMap<Name, BTreeSet<Name>>,
-    /// Services, such as gateways, whose service accounts are in another namespace. A `NAMESPACE/*` source would apply the wrong
-    /// namespace's rules to them.
+    /// Services, such as gateways, whose service accounts are in another namespace. They need their own intention source, because
+    /// `NAMESPACE/*` would give them the wrong namespace's rules.
     pub displaced: BTreeSet<Name>,
     /// Services, indexed by the Istio principals of their service accounts.
     pub by_principal: GlobIndex,

@@ -22,7 +22,8 @@ pub(super) struct Destination<'d, 'a> {
     pub plaintext: bool,
     /// Whether the destination is a gateway listener.
     pub at_gateway: bool,
-    /// If the destination's pods have a single port, its possible numbers. There are several if a gateway's pod port is unknown.
+    /// The possible numbers of the destination's port, if its pods have only one port. There are several if a gateway's pod port is
+    /// unknown.
     pub ports: Vec<u32>,
     pub issuers: Vec<&'d Issuer<'a>>,
 }
@@ -73,8 +74,8 @@ fn header(name: &str, values: &[&str], ignore_case: bool) -> IntentionHeaderMatc
     out
 }
 
-/// Strips the port from a host value. A gateway ignores the `Host` header's port when routing, so a client could vary that port to choose
-/// which rule applies.
+/// Strips the port from a host value, so that the host matches with any port. A gateway routes without regard to the `Host` header's port,
+/// so a client could otherwise evade a rule by changing it.
 fn without_port<'v>(term: &Term<'_>, value: &'v str) -> &'v str {
     let (host, port) = value.split_once(':').unwrap_or((value, "*"));
     if port != "*" && !term.values.contains(&host) {
@@ -147,7 +148,7 @@ impl<'d, 'a> Destination<'d, 'a> {
         out
     }
 
-    /// Converts a term. An inexact result matches more requests if `widen` is set, and fewer otherwise.
+    /// Converts a term. If no exact conversion exists, the result matches more requests when `widen` is set, and fewer otherwise.
     fn matched(&self, term: &Term<'a>, widen: bool) -> Matched {
         let (values, mut out) = (&term.values, IntentionExclusion::default());
         let texts = || values.iter().copied().map(Str::new).collect::<Vec<_>>();

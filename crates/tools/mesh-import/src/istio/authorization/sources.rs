@@ -57,8 +57,8 @@ fn are_disjoint(a: &IntentionPermission, b: &IntentionPermission) -> bool {
     !share_method || !(reaches(a, b) || reaches(b, a))
 }
 
-/// Combines allow permissions that require a JWT. Such a permission denies a matching request that lacks its token, so it must exclude the
-/// requests that later permissions allow.
+/// Combines allow permissions that require a JWT. Each one gets exclusions for the requests that later ones allow, because it would
+/// otherwise deny those requests for lacking its own token.
 fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
     let mut merged: Vec<Found<'_, '_>> = Vec::new();
     // Charge the budget for comparing all pairs of permissions, and for copying permissions into each other's exclusions.
@@ -82,7 +82,7 @@ fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
             None => merged.push((clause, permission)),
         }
     }
-    // Exclusions cannot nest, so sort the permissions that already have exclusions first.
+    // Put the permissions that already have exclusions first. Exclusions cannot nest, so an earlier permission could not exclude them.
     merged.sort_by_key(|(_, permission)| permission.not.is_empty());
     let step_aside = |(i, (_, own)): (usize, &Found<'_, '_>)| {
         let mut out = own.clone();
@@ -113,8 +113,8 @@ impl Decision {
         if allows.is_empty() || denies.iter().any(|(_, permission)| is_unconditional(permission)) {
             return Self(vec![unconditional("deny")]);
         }
-        // Express each deny rule that tests a JWT as an exclusion on the allow permissions. In a deny permission, a JWT is a match
-        // condition only under default allow. In an exclusion, it is always a match condition.
+        // Turn each deny rule that tests a JWT into an exclusion on the allow permissions. An exclusion always treats a JWT as a match
+        // condition, whereas a deny permission does so only if the default policy is allow.
         for (clause, permission) in &by_token {
             if !clause.rule.object.reserve(allows.len(), bytes(permission)) {
                 break;
@@ -313,8 +313,8 @@ impl<'r, 'a> Rules<'r, 'a> {
                 clause.terms.iter().flat_map(|term| term.patterns.iter().map(move |p| (term, p)))
             {
                 by_caller = true;
-                // A wildcard pattern may match only some callers of a wildcard source. If failing closed treats the whole source as
-                // matching, each non-matching caller also needs its own source.
+                // A wildcard pattern may match only some of the callers in a wildcard source. `affects_all` means that failing closed
+                // treats all of them as matching. The callers that do not match then need sources of their own.
                 let affects_all = denies != term.negated;
                 match &pattern.set {
                     Set::Empty | Set::All => {}

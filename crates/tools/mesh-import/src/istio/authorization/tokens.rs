@@ -64,8 +64,8 @@ fn applies_with(issuer: &Issuer<'_>, term: &Term<'_>) -> bool {
             && matches(&wider, &narrower))
 }
 
-/// Returns the JWT requirements that match any of a term's values. An inexact result matches more tokens if `widen` is set, and fewer
-/// otherwise. `None` if no approximation exists.
+/// Returns the JWT requirements that match any of a term's values. If no exact conversion exists, the result matches more tokens when
+/// `widen` is set, and fewer otherwise. `None` if it cannot be approximated either.
 pub(super) fn matching(term: &Term<'_>, issuers: &[&Issuer<'_>], widen: bool) -> Option<Tokens> {
     if issuers.is_empty() {
         term.field.lost("no RequestAuthentication in the input applies to the service");

@@ -23,7 +23,8 @@ const KINDS: [(&str, &str); 4] = [
     ("ingress", "ingress-gateway"),
     ("api", "api-gateway"),
 ];
-/// Default drain options for Envoy. Connections on a replaced listener keep the old configuration until the drain ends.
+/// Default drain options for Envoy. The drain is short, because connections on a replaced listener keep the old configuration until it
+/// ends.
 const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
 /// Envoy's admin address unless `-admin-bind` is set.
 pub(super) const ADMIN: &str = "localhost:19000";
@@ -437,7 +438,8 @@ pub(super) fn document(
         xds,
         token: &token,
         config: Settings::of(Some(Json::Object(config))),
-        // Scripts edit the printed bootstrap, so it keeps Consul's layout unless `-envoy-version` is set.
+        // With `-bootstrap`, keep Consul's layout of the tracing settings unless `-envoy-version` is set, because scripts edit the printed
+        // bootstrap.
         traces_by_listener: !flags.bool("bootstrap") || flags.given("envoy-version").is_some(),
         deprecated_tags: !flags.bool("omit-deprecated-tags"),
         ready: ready(session, &proxy)?,
@@ -535,8 +537,8 @@ fn ready(session: &Context<'_, '_>, proxy: &Registered) -> Result<Option<SocketA
         })?;
         return Ok(Some(SocketAddr::new(ip, port)));
     }
-    // An ingress gateway listens only on the ports of its config entry, so its registered health check needs this readiness
-    // listener.
+    // Give an ingress gateway a readiness listener by default. Its registered health check needs one, because the gateway otherwise listens
+    // only on the ports of its config entry.
     let own = || proxy.address.parse().unwrap_or(std::net::Ipv4Addr::LOCALHOST.into());
     let registered = flags.bool("register") || !flags.text("address").is_empty();
     // Agents do not validate the registered port, so it may be out of range.

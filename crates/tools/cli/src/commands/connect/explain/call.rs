@@ -7,7 +7,7 @@ use types::names::DEFAULT;
 /// A fully qualified service name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Service<'a> {
-    /// Empty for a local service. For a peer's service, `partition` is the local partition of the peering.
+    /// The peer's name; empty for a local service. For a peer's service, `partition` is the local partition of the peering.
     pub(crate) peer: &'a str,
     pub(crate) partition: &'a str,
     pub(crate) namespace: &'a str,

@@ -24,7 +24,7 @@ use types::names::{ANY, DEFAULT};
 
 /// Returns the default partition, from the flags or else the agent.
 pub(super) fn own_partition(client: &Client, destination: Service<'_>) -> Result<String, Failure> {
-    // A compiled discovery chain names its partition, and reading the destination's chain needs no additional permission.
+    // Read the partition from the destination's discovery chain, because that needs no additional ACL permission.
     let own = read(client, Path::of("/v1/discovery-chain/", destination.name), Params::new())?;
     Ok(Some(text(&own["Chain"], "Partition")).filter(|p| !p.is_empty()).unwrap_or(DEFAULT).to_owned())
 }

@@ -16,8 +16,8 @@ pub(super) fn needs_http(permission: &Json) -> bool {
         || list(&permission["Not"]).iter().any(needs_http)
 }
 
-/// Matches a call against a permission or exclusion. Returns `None` on a mismatch. Otherwise returns the request attributes that are still
-/// needed to decide the match.
+/// Matches a call against a permission or exclusion. Returns `None` on a mismatch. Otherwise returns the names of the unknown request
+/// attributes that the match depends on, so an empty list is a definite match.
 pub(super) fn undetermined(permission: &Json, call: &Call<'_>) -> Option<Vec<&'static str>> {
     let (given, mut out) = (call.given, Vec::new());
     let within = |item: &Json, ip: IpAddr| {

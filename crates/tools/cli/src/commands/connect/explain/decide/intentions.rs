@@ -20,7 +20,7 @@ fn first_match<'a>(intentions: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
     list(intentions).iter().find(is)
 }
 
-/// Returns a failure if a transparent proxy does not infer the destination as an upstream from intentions. Without that upstream, the
+/// Returns a failing step if no intention makes the destination an upstream of the caller's transparent proxy. Without that upstream, the
 /// destination's routes to other services do not apply.
 pub(crate) fn missing_upstream(intentions: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
     let is_same_tenancy = call.destination.is(Service { name: call.destination.name, ..call.source });
@@ -77,8 +77,8 @@ pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, 
     Step::verdict(allowed, about, format!("{name}{reason}"))
 }
 
-/// Returns an L7 intention's decision and the reason. Assumes a request with no headers and with any required JWT, and lists the
-/// permissions that could change the decision.
+/// Returns an L7 intention's decision and the reason. Assumes that the request has no headers, but has any JWT that is required. The reason
+/// also lists the permissions that could change the decision.
 fn per_request(intention: &Json, default_allow: bool, request: &str, call: &Call<'_>) -> (bool, String) {
     let with_jwt = |required: bool| if required { " with a valid JWT" } else { "" };
     let permissions = list(&intention["Permissions"]);
