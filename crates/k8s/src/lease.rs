@@ -85,10 +85,7 @@ impl Candidate {
                 sleep(INTERVAL).await;
             }
         };
-        tokio::select! {
-            () = campaign => {}
-            () = shutdown.wait() => {}
-        }
+        shutdown.race(campaign).await;
         if let Ok(Err(error)) = timeout(INTERVAL, self.release()).await {
             tracing::warn!(lease = self.name, %error, "cannot release the Lease");
         }

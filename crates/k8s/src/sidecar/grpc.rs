@@ -1,9 +1,6 @@
 //! One HTTP/2 connection to a server's gRPC port, shared by xDS and DNS and replaced when it fails.
 
-use super::{
-    dial,
-    pod::{Pod, spawn_until},
-};
+use super::{dial, pod::Pod};
 use anyhow::{Context as _, Result};
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::{body::Incoming, client::conn::http2, rt};
@@ -36,7 +33,10 @@ impl Executor {
 
 impl<F: Future + Send + 'static> rt::Executor<F> for Executor {
     fn execute(&self, task: F) {
-        spawn_until(&self.tasks, self.end.clone(), "http2", task);
+        let end = self.end.clone();
+        self.tasks.spawn("http2", async move {
+            end.race(task).await;
+        });
     }
 }
 

@@ -1,6 +1,6 @@
 //! The accept loops of the sidecar's listeners.
 
-use super::pod::{Pod, spawn_until};
+use super::pod::Pod;
 use anyhow::{Context as _, Result};
 use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
@@ -59,7 +59,7 @@ pub(super) fn spawn_private(
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            spawn_until(&tasks, tasks.shutdown().clone(), name, serve(stream));
+            tasks.spawn_cancellable(name, serve(stream));
         }
     });
     Ok(())

@@ -47,21 +47,6 @@ pub(super) fn read(path: &str) -> Result<String> {
     api_client::text::text_file(path).map_err(anyhow::Error::msg).with_context(|| format!("reading {path}"))
 }
 
-/// Spawns a task that is cancelled when `end` is triggered.
-pub(super) fn spawn_until(
-    tasks: &Tasks,
-    end: Shutdown,
-    name: &'static str,
-    task: impl Future + Send + 'static,
-) {
-    tasks.spawn(name, async move {
-        tokio::select! {
-            _ = task => {}
-            () = end.wait() => {}
-        }
-    });
-}
-
 impl Pod {
     /// Reads the settings, starts logging and writes the CA certificate to the shared directory. Does not connect yet.
     pub(super) fn from_environment() -> Result<Self> {
@@ -146,7 +131,7 @@ impl Pod {
 
     /// Spawns a task that ends with the process.
     pub(super) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        spawn_until(&self.tasks, self.tasks.shutdown().clone(), name, task);
+        self.tasks.spawn_cancellable(name, task);
     }
 
     /// Logs out and stops the tasks.
