@@ -74,8 +74,8 @@ pub(crate) fn compare(
 struct Comparison<'a> {
     versions: &'a [Version<'a>; 2],
     callers: &'a [Callers; 2],
-    /// Services that can call without a declared upstream, grouped by tenancy and call mode. Members of a group behave identically
-    /// unless an entry names them.
+    /// Services that can call without declaring an upstream, grouped by tenancy and call mode. Members of a group behave identically unless
+    /// a config entry names one of them.
     groups: Vec<BTreeSet<&'a ServiceId>>,
     changed_intentions: BTreeSet<&'a ServiceId>,
     has_same_modes: bool,

@@ -13,7 +13,7 @@ use types::{
     record::{CheckServiceNode, NodeService, ServiceKind},
 };
 
-/// The datacenter state on which a plan is based, limited to what the requester's ACL token may read.
+/// The datacenter state against which config changes are evaluated. It holds only what the requester's ACL token may read.
 #[derive(Default)]
 pub struct Cluster {
     /// The name of the local datacenter.
@@ -84,7 +84,7 @@ impl Cluster {
         instances.map(|service| ServiceId::new(&service.tenancy, &service.service)).collect()
     }
 
-    /// Returns the registered terminating gateways, indexed by each service or wildcard that `entries` link to them.
+    /// Maps each linked service or wildcard in `entries` to the registered terminating gateways that serve it.
     pub(crate) fn terminating_gateways(
         &self,
         entries: &[Arc<ConfigEntry>],

@@ -39,7 +39,7 @@ pub fn plan(
     Ok(Plan { changes, new_problems, resolved_problems, calls, truncated, is_filtered: cluster.is_filtered })
 }
 
-/// Builds a plan with only the entry changes. `cluster.instances` may be empty.
+/// Builds a plan that lists the entry changes without analyzing their effects. It does not need `cluster.instances`.
 pub fn changes(cluster: &Cluster, proposals: &[Proposal], permissions: &dyn Permissions) -> Plan {
     let (changes, _) = order::apply(cluster, proposals, permissions);
     Plan { changes, is_filtered: cluster.is_filtered, ..Plan::default() }

@@ -17,7 +17,7 @@ use types::{
     names::{ANY, fold},
 };
 
-/// Maximum attempts for a rejected change. This bounds the length of a dependency chain between entries.
+/// Maximum attempts to apply a change that keeps being rejected. This bounds the length of a dependency chain between entries.
 const PASSES_MAX: usize = 64;
 
 /// A proposed write or deletion of a config entry.
@@ -35,7 +35,7 @@ enum Stage {
     Protocol,
     Intention,
     WildcardIntention,
-    /// An entry that loses a source. That source falls back to the wildcard intention, so the wildcard must be written first.
+    /// An intentions entry from which a source is removed. That caller then falls back to the wildcard intention, which is written first.
     ShrunkIntention,
     Resolver,
     Splitter,

@@ -200,7 +200,7 @@ fn changes_are_ordered_so_that_the_servers_accept_them() {
         [(1, true), (0, true)]
     );
     assert_eq!(order(write(&stored, &[defaults("tcp")])), [(0, false)]);
-    // `web` must not fall back to the old default between the two writes.
+    // Removing the `web` source makes it fall back to the wildcard intention, so the wildcard deny must be written first.
     let moved = [
         intention("pay", "api", "allow".into()),
         intention("*", "*", "deny".into()),

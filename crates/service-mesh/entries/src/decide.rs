@@ -21,9 +21,9 @@ pub fn allowed_by_default(policy: &str, acl_default_policy: &str) -> bool {
     policy == "allow" || (policy.is_empty() && acl_default_policy == "allow")
 }
 
-/// Whether an intention source matches a service, given the destination's tenancy.
+/// Whether an intention source matches a calling service. Sameness groups must already be expanded.
 ///
-/// `peer` is empty for a local service; a peer's service has the partition of its peering. Sameness groups must be expanded first.
+/// `peer` is empty for a local caller. For a peer's service, pass the partition of the peering as its tenancy.
 pub(crate) fn matches_source(
     source: &IntentionSource,
     destination: &Tenancy,

@@ -1,7 +1,6 @@
-//! The source form of a config entry: each value with its line number and field.
+//! A config entry as written in its file, with the line number and schema field of each value.
 //!
-//! The API must return Consul's error texts, which clients match. [`Document`] gives file authors clearer diagnostics for the same
-//! errors.
+//! The API must return Consul's error texts, which clients match. [`Document`] gives file authors clearer diagnostics for the same errors.
 
 mod choices;
 mod mistakes;
@@ -138,7 +137,7 @@ impl<'a> Document<'a> {
         Some(key.map_or(node.line, |member| member.line))
     }
 
-    /// Returns the line of a validation error, if the indexes, field names and values in `message` identify a unique line.
+    /// Finds the line that a validation error refers to, from the indexes, field names and values in `message`. `None` if it is ambiguous.
     pub fn line_of_error(&self, message: &str) -> Option<u32> {
         let message = format!("{message:.1024}");
         // Error messages may use the singular or the plural of a list's name.
@@ -158,7 +157,7 @@ impl<'a> Document<'a> {
     }
 }
 
-/// Returns diagnostics for a rejected entry that is given as JSON, with no source file of its own.
+/// Returns diagnostics for a rejected entry that was submitted as JSON rather than read from a file.
 pub fn explain(value: &serde_json::Value) -> Vec<String> {
     let Ok(node) = syntax::json::read(&value.to_string()) else { return Vec::new() };
     let document = Document::new(&node);

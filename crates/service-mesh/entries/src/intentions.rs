@@ -33,7 +33,7 @@ fn body(entry: &ConfigEntry) -> Option<&ServiceIntentions> {
     }
 }
 
-/// Returns the entries with their dry-run sources enforced, or `None` if there are no such sources.
+/// Returns the entries as they would be if their dry-run sources were enforced. Returns `None` if there are no dry-run sources.
 pub fn dry_run(entries: &[Arc<ConfigEntry>]) -> Option<Vec<Arc<ConfigEntry>>> {
     let enforced = |entry: &Arc<ConfigEntry>| {
         let mut out = ConfigEntry::clone(entry);
@@ -178,7 +178,7 @@ fn edited(mut entry: ConfigEntry, edit: impl FnOnce(&mut Vec<IntentionSource>)) 
     if body.sources.is_empty() && body.dry_run_sources.is_empty() {
         return Ok(Change::Delete);
     }
-    // An individually written intention is always enforced. Existing dry-run sources are kept.
+    // Clear the entry's `DryRun` flag, because an individually written intention is always enforced. Existing dry-run sources are kept.
     body.dry_run &= body.sources.is_empty();
     finish(&mut entry)?;
     // Validate only changed sources, so that an invalid stored regex cannot block a new deny intention.
@@ -207,7 +207,7 @@ pub fn upsert(
         }
         _ => {}
     }
-    // Consul's clients drop Praetor-only permission conditions, so writing an intention back could widen access.
+    // Reject a write that drops Praetor-only permission conditions. Consul's clients drop them silently, which could widen access.
     let old = stored.and_then(|entry| pair.find(entry));
     if old.is_some_and(|old| is_extended(old.source))
         && !wanted.permissions.is_empty()

@@ -34,8 +34,8 @@ pub fn prepare(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     check_values(&entry.body)
 }
 
-/// Like [`prepare`], for an entry stored by another cluster. Preserves legacy intention IDs. Also preserves headers with disallowed Envoy
-/// command operators, which are never sent to proxies.
+/// Like [`prepare`], for an entry that another cluster has stored. It keeps legacy intention IDs. It also keeps headers with disallowed
+/// Envoy command operators, because those headers are never sent to proxies.
 ///
 /// # Errors
 /// As [`prepare`].
@@ -78,7 +78,7 @@ pub fn read(value: &serde_json::Value) -> Result<ConfigEntry, Refusal> {
     Ok(entry)
 }
 
-/// Like [`read`], for `config_entries.bootstrap`. An error there stops the agent, so anything that Consul accepts is only a warning.
+/// Like [`read`], for `config_entries.bootstrap`. An error would stop the agent, so problems that Consul tolerates become warnings.
 ///
 /// Headers with disallowed Envoy command operators are removed. An entry is kept even if proxies would reject one of its values, because
 /// its other fields may restrict access.

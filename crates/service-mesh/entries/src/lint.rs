@@ -88,9 +88,9 @@ impl fmt::Display for Finding {
 pub struct Report {
     /// Findings that do not depend on the catalog.
     pub findings: Vec<Finding>,
-    /// Services and subsets that should have instances, each with the findings to report if it has no instances.
+    /// Services and subsets that should have instances. Each maps to the findings to report if it has none.
     pub targets: BTreeMap<Target, Vec<Finding>>,
-    /// The names besides `targets` that the entries refer to, by kind. [`Referent::missing`] checks that they exist.
+    /// The other names that the entries refer to, by kind. [`Referent::missing`] checks that they exist.
     pub references: BTreeMap<Referent, References>,
 }
 
@@ -138,7 +138,7 @@ pub fn check_selected(entries: &[Arc<ConfigEntry>], is_selected: impl Fn(&Config
         linter.jwt_providers();
         linter.fields();
         if WITH_STATUS.contains(&entry.kind()) {
-            // A route's status is independent of other routes, but a gateway's status depends on all routes.
+            // Pass all routes only for a gateway. Its status depends on every route, whereas a route's status depends on no other route.
             let routes =
                 if entry.kind() == EntryKind::ApiGateway { entries } else { std::slice::from_ref(entry) };
             linter.status(&Bindings::new(&index, view.clone(), routes.iter().map(Arc::as_ref)));
@@ -168,7 +168,7 @@ impl Linter<'_> {
         self.report.findings.push(finding);
     }
 
-    /// Runs the checks that apply to a field type at any position in the entry.
+    /// Runs the checks on individual values and references, wherever they occur in the entry.
     fn fields(&mut self) {
         let mut json = Vec::new();
         api::entry::encode(&mut json, self.entry);

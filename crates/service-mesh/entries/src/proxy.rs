@@ -1,8 +1,7 @@
 //! Envoy's constraints on the values in an entry.
 //!
-//! One invalid value makes Envoy reject a whole route table, cluster or listener, so new entries with such values are rejected.
-//! Stored entries and registrations may not have passed these checks, so proxy configuration uses the same functions to omit invalid
-//! values.
+//! One invalid value makes Envoy reject a whole route table, cluster or listener, so new entries with such values are rejected. Stored
+//! entries and registrations may predate these checks. The code that configures proxies therefore repeats them, and omits invalid values.
 
 pub mod bootstrap;
 pub(crate) mod escape_hatch;

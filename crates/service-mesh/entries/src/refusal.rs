@@ -39,7 +39,7 @@ pub(crate) fn ensure<T: Into<Refusal>>(holds: bool, text: impl FnOnce() -> T) ->
     if holds { Ok(()) } else { Err(text().into()) }
 }
 
-/// Prefixes an error that starts with a field name with the path of that field's parent.
+/// Prepends `path.` to an error message that starts with a field name.
 pub(crate) fn below(path: &str, checked: Checked) -> Checked {
     checked.map_err(|why| format!("{path}.{why}").into())
 }

@@ -7,7 +7,7 @@ const OTHER_FILES: u64 = 128;
 /// Maximum unsent bytes queued in a socket, in addition to those in flight.
 const UNSENT_BYTES: u32 = 512 << 10;
 
-/// Derives the limits from the file descriptor limit: two descriptors per tunnel, and the same number again for pipes.
+/// Derives the connection and pipe limits from the file descriptor limit. Tunnels and pipes each get at most half of the descriptors.
 pub fn limits(open_files: Option<u64>) -> Limits {
     let files = open_files.unwrap_or(1 << 20).saturating_sub(OTHER_FILES);
     let quarter = |max| (files / 4).clamp(8, max) as usize;

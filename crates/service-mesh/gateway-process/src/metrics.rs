@@ -16,7 +16,7 @@ use std::{
 const REASONS: [(&str, Option<Refusal>); 12] = [
     ("limit", Some(Refusal::Limit)),
     ("source_limit", Some(Refusal::SourceLimit)),
-    // Kept for compatibility, but always zero: accepted connections are served even during a drain.
+    // This label is kept for compatibility. Its count is always zero, because accepted connections are served even during a drain.
     ("draining", None),
     ("not_tls", Some(Refusal::NotTls)),
     ("malformed_hello", Some(Refusal::MalformedHello)),

@@ -96,7 +96,7 @@ impl Plan {
         })
     }
 
-    /// Builds the plan for the only matching mesh gateway in a `/v1/agent/services` response.
+    /// Finds the mesh gateway's registration in a `/v1/agent/services` response. Fails unless exactly one gateway matches.
     pub(crate) fn from_agent(
         response: &[u8],
         service: Option<&str>,

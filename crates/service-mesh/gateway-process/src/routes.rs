@@ -1,4 +1,4 @@
-//! Summarizes a gateway's plans as routes, for `/routes` and metric labels. Pure.
+//! Summarizes a gateway's proxy configuration as routes, for `/routes` and metric labels. Does no I/O.
 
 use proxy_plan::{Address, Discovery, Group, Handler, Resource, Str};
 use serde_json::{Value as Json, json};
@@ -51,7 +51,8 @@ impl Kind {
         }
     }
 
-    /// Returns the first label of `stat_prefix` in this kind's filter chains. `None` if the kind is routed by cluster name instead.
+    /// Returns the first dot-separated part of the `stat_prefix` of this kind's filter chains. `None` for kinds that have no chain of their
+    /// own.
     pub fn stat_prefix(self) -> Option<&'static str> {
         match self {
             Self::RemoteService | Self::RemoteServer => Some("mesh_gateway_remote"),

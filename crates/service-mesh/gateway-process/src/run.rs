@@ -104,7 +104,7 @@ async fn serve(process: Process, source: &Source) -> Result<(), RunError> {
     outcome
 }
 
-/// Fetches the agent's settings and resolves the plan, before any port is bound.
+/// Fetches the agent's settings, and the gateway's registration if `plan` is `None`. Runs before any port is bound.
 async fn prepare(client: Client, plan: Option<Plan>, service: Option<&str>) -> Result<Agent, Failure> {
     let agent_self = read(&client, "/v1/agent/self", &[]).await?;
     let plan = match plan {

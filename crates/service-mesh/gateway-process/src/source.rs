@@ -1,4 +1,4 @@
-//! Watches the gateway's plans, and falls back to routes from the catalog while the agent provides no plans.
+//! Watches the gateway's plans (its proxy configuration), and builds routes from the catalog while the agent provides none.
 //!
 //! The fallback keeps federation working in three cases: the agent is older than 0.2.0, the token cannot write the gateway's service, or
 //! the gateway's registration has not reached the catalog.
@@ -25,11 +25,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// The retry backoff at which fetching the proxy's configuration from the agent counts as failing.
+/// Once the retry backoff reaches this value, the failure to fetch the proxy's configuration is logged and reported.
 const FAILING_BACKOFF: Duration = Duration::from_secs(1);
-/// How long to wait for plans before falling back to the catalog. This leaves enough time to restore a lost registration.
+/// How long to wait for proxy configuration before building routes from the catalog. It is enough to restore a lost registration.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(15);
-/// The first delay is about the time that a new registration takes to reach the catalog.
+/// Retry backoff for fetching the proxy's configuration. It starts at about the time that a new registration takes to reach the catalog.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(5));
 
 pub(crate) struct Source {
@@ -51,8 +51,8 @@ enum FetchError {
 }
 
 impl Source {
-    /// Watches and applies plans. Returns only if the first plans are unusable. After a hot restart, the predecessor's routes count
-    /// as existing routes, which failed queries must not remove.
+    /// Watches and applies the proxy's configuration. Returns only if the first configuration is unusable. After a hot restart the old
+    /// process already serves routes, so failed catalog queries must not publish a table that lacks them.
     pub(crate) async fn follow(&self, has_predecessor: bool) -> Result<Infallible, RunError> {
         // The catalog fallback only builds routes for the default partition.
         let is_in_partition = self
@@ -107,7 +107,7 @@ impl Source {
         self.plans.replace(&resources, omitted).await
     }
 
-    /// Waits for plans whose hash differs from `hash`. Returns `None` once the agent has reported no plans for `timeout`.
+    /// Waits for a proxy configuration whose hash differs from `hash`. Returns `None` once the agent has offered none for `timeout`.
     async fn next_plans(&self, hash: Option<String>, timeout: Duration) -> Option<Fetched> {
         let mut backoff = BACKOFF;
         let mut missing_since = None;

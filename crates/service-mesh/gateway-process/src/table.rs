@@ -1,4 +1,4 @@
-//! Builds proxy plans from the catalog, as a fallback while the agent sends no plans. Pure.
+//! Builds the gateway's proxy configuration from the catalog, as a fallback while the agent sends none. Does no I/O.
 //!
 //! The routes cover only the default namespace and partition, and do not terminate TLS.
 
@@ -148,7 +148,7 @@ impl Table {
         self.routes.entry(name).or_insert_with(|| (kind, BTreeSet::new())).1.extend(host_ports.cloned());
     }
 
-    /// Converts the table to plans, named as an agent would name them. The listener has no address yet.
+    /// Converts the table to proxy resources, with the names that an agent would give them. The listener has no address yet.
     pub fn plans(&self) -> Vec<Resource> {
         let chain = |name: Option<String>, handler| Chain {
             matches: ChainMatch {

@@ -61,8 +61,7 @@ pub async fn carry<F: Future<Output = ()>>(
     }
 }
 
-/// Whether the peer had sent a FIN before the write failed. If not, a later EOF on the socket is not a clean close, because the kernel
-/// reports a reset only once.
+/// Whether the peer had sent a FIN before the write failed. If it had not, a later EOF hides a reset, which the kernel reports only once.
 pub fn follows_orderly_close(write_error: &io::Error) -> bool {
     write_error.kind() == io::ErrorKind::BrokenPipe
 }
@@ -96,8 +95,8 @@ async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pi
     }
 }
 
-/// Reads once. A short read means that the socket is drained, so tokio's readiness is cleared to save a system call. Clearing it
-/// inside `try_io` ensures that no concurrent readiness event is lost.
+/// Reads once. After a short read the socket is drained, so this clears tokio's readiness to save the next system call. It does so inside
+/// `try_io`, so that no concurrent readiness event is lost.
 fn read_small(from: &TcpStream, buffer: &mut Vec<u8>) -> io::Result<usize> {
     let mut count = 0;
     let result = from.try_io(Interest::READABLE, || {
@@ -205,7 +204,7 @@ async fn write_all(to: &TcpStream, mut data: &[u8]) -> io::Result<()> {
 
 /// Half-closes the socket. An already disconnected socket is not an error.
 fn half_close(to: &TcpStream) -> io::Result<()> {
-    // All data has been written, so restore the default linger. Otherwise closing the socket could discard unsent data.
+    // Turn off reset-on-close now that all data is written. Otherwise closing the socket could discard unsent data.
     let socket = socket2::SockRef::from(to);
     socket.set_linger(None)?;
     match socket.shutdown(Shutdown::Write) {

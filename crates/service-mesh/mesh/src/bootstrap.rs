@@ -174,7 +174,7 @@ impl Bootstrap<'_> {
             out["stats_flush_interval"] = interval.into();
         }
         if let Some(tracing) = self.first_override("envoy_tracing_json")? {
-            // Listeners from xDS include the tracing provider, but static listeners need it in the bootstrap.
+            // Keep the tracing provider in the bootstrap if a static listener traces. Listeners from xDS carry their own copy.
             let is_static = self.text("envoy_extra_static_listeners_json").contains("\"tracing\"");
             match tracer(&tracing["http"]) {
                 Ok(provider) if self.traces_by_listener && !is_static => {
@@ -408,9 +408,9 @@ fn expand(text: &str, env: &dyn Fn(&str) -> Option<String>) -> String {
 
 /// Metric tags extracted from cluster and listener names.
 ///
-/// Envoy's main thread runs each regex through a backtracking matcher for every metric of a new cluster. Uncaptured labels therefore
-/// use counted repetition, because each optional group would double the time of a failed match. Lazy quantifiers try the common,
-/// shortest name first.
+/// Envoy's main thread runs each regex through a backtracking matcher for every metric of a new cluster, so the regexes must be cheap. They
+/// skip name labels with counted repetition, because each optional group would double the time of a failed match. Lazy quantifiers make
+/// them try the shortest and most common form of a name first.
 const TAGS: [(&str, &str); 16] = [
     (
         "consul.destination.custom_hash",

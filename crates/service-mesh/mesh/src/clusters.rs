@@ -49,7 +49,7 @@ pub(crate) struct PeerCluster<'a> {
     pub(crate) name: &'a str,
     /// The protocol of the listener that uses the cluster.
     pub(crate) protocol: &'a str,
-    /// The mesh gateway mode. Only `local` has an effect, since the imported instances are already the peer's gateways.
+    /// The mesh gateway mode. Only `local` has an effect, because an imported service's endpoints already are the peer's gateways.
     pub(crate) mesh_gateway: &'a str,
     pub(crate) connect_timeout_ns: i64,
 }
@@ -275,7 +275,7 @@ impl Clusters<'_> {
     }
 
     /// Adds a passthrough cluster for each local target that has `DialedDirectly` instances. Returns each cluster with its instances' IPs.
-    /// The IP of `caller` is omitted, because a connection to that IP would reach the application instead of the proxy.
+    /// The caller's own IP is omitted, because a connection to it would reach the application instead of the proxy.
     pub(crate) fn add_direct(
         &self,
         out: &mut Resources,
@@ -341,7 +341,7 @@ impl Clusters<'_> {
         self.gateways(gateways, of, from, &direct)
     }
 
-    /// Returns a partition's mesh gateways as endpoints that replace `direct`. Returns `None` until the gateways are loaded.
+    /// Returns a partition's mesh gateways, to use instead of a target's own endpoints, `direct`. `None` until the gateways are loaded.
     fn gateways(
         &self,
         datacenter: Option<&Str>,

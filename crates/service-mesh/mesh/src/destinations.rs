@@ -71,7 +71,7 @@ impl Upstreams<'_> {
                     self.clusters.agent.default_allow,
                 ),
             };
-            // A direct destination has no gateway to enforce intentions, so the caller's proxy must deny the connection.
+            // Keep a `Direct` destination even if it is denied. No gateway enforces its intentions, so this proxy must block it.
             if allowed || destination.direct {
                 all.push((entry, destination, allowed));
             }
@@ -145,7 +145,8 @@ impl Upstreams<'_> {
                 });
             }
         }
-        // With direct destinations, inspect only the ports that need it: waiting for the client's bytes stalls server-first protocols.
+        // If any destination is `Direct`, inspect only the ports that need it. Inspection stalls protocols in which the server speaks
+        // first.
         let inspected = |ports: Vec<u16>| match direct.is_empty() {
             _ if ports.is_empty() => None,
             true => Some(Ports::ALL),

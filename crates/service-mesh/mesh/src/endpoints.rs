@@ -90,7 +90,7 @@ pub(crate) fn ranked(
 /// How a proxy resolves the host names among a cluster's endpoints.
 #[derive(Clone, Copy)]
 pub(crate) struct Resolve {
-    /// Whether to use every address of every name (strict DNS). Otherwise only one name is supported.
+    /// Whether to use every address of every host name (strict DNS). If false, the cluster supports only one host name.
     pub(crate) all: bool,
     /// Whether the cluster becomes ready before its names resolve, so that slow DNS does not delay other clusters.
     pub(crate) background: bool,

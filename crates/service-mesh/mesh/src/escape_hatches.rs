@@ -13,8 +13,8 @@ use proxy_plan::{Cluster, Discovery};
 use serde_json::Value as Json;
 use types::Str;
 
-/// Adds the cluster from `envoy_cluster_json`, or returns false if it is unset. The cluster takes its name and TLS from `plan`, and
-/// its endpoints from `found` unless it sets its own discovery type.
+/// Adds the custom cluster from `envoy_cluster_json`, or returns false if that key is unset. The cluster takes its name and TLS settings
+/// from `plan`. Its endpoints come from `found`, unless it sets its own discovery type.
 pub(crate) fn add_cluster(
     out: &mut Resources,
     settings: &Settings,
@@ -52,7 +52,7 @@ fn add_discovered(out: &mut Resources, mut custom: Json, mut plan: Cluster, foun
     endpoints.into_iter().for_each(|endpoints| out.add_endpoints(endpoints));
 }
 
-/// Adds the cluster from `envoy_local_cluster_json`. Returns false if the key is unset, or for the plan-based built-in proxy.
+/// Adds the custom cluster from `envoy_local_cluster_json`. Returns false if that key is unset or for the current built-in proxy.
 pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settings) -> bool {
     if out.is_planned() {
         return false;
@@ -73,8 +73,8 @@ pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settin
     true
 }
 
-/// Adds the listener from `envoy_listener_json`, or returns false if the key is unset. For a built-in proxy, an upstream with this key has
-/// already been made to fail closed.
+/// Adds the custom listener from `envoy_listener_json`, or returns false if that key is unset. The built-in proxy needs no check here,
+/// because an upstream with this key has already been disabled for it.
 pub(crate) fn add_listener(out: &mut Resources, name: &str, settings: &Settings) -> bool {
     match EscapeHatch::LISTENER.read(settings) {
         Ok(None) => return false,

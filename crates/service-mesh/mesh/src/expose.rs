@@ -50,7 +50,7 @@ impl Application<'_> {
     }
 }
 
-/// Adds a listener for an exposed path, plus a cluster unless `local_app` serves the path. Without `callers`, any client may connect.
+/// Adds a listener for an exposed path, plus a cluster unless `local_app` serves the path. If `callers` is empty, any client may connect.
 pub(crate) fn path(
     out: &mut Resources,
     exposed: &ExposePath,

@@ -63,7 +63,7 @@ impl Function {
     /// Configures an HTTP chain to invoke the function.
     pub(crate) fn answer(&self, http: &mut Http) {
         let Self { payload_passthrough, asynchronous, .. } = *self;
-        // A port in `Host` would be signed but not sent, invalidating the signature.
+        // Strip the port from `Host`. It would be included in the AWS signature but not sent, which would invalidate the signature.
         http.normalize.strip_host_port = true;
         http.filters.push(Filter::Lambda {
             arn: self.arn.as_str().into(),

@@ -13,9 +13,9 @@ pub(crate) use service_config::is_http as sees_requests;
 pub(crate) enum Via {
     /// By the client certificate.
     Direct,
-    /// By the client certificate, or by `x-forwarded-client-cert` if the client is a mesh gateway.
+    /// The client certificate identifies the caller. If the client is a mesh gateway, `x-forwarded-client-cert` does.
     Gateway,
-    /// The caller is a peer's service connecting to a mesh gateway, which replaces `x-forwarded-client-cert`.
+    /// This proxy is a mesh gateway and the caller is a peer's service. The gateway replaces `x-forwarded-client-cert`.
     Peer,
 }
 

@@ -62,7 +62,8 @@ pub enum ProxyKind {
 }
 
 impl ProxyKind {
-    /// Returns the kind for a proxy that supports plans up to `format`, capped at this agent's format.
+    /// Returns the kind for a built-in proxy that supports configuration formats up to `format`. It uses the newest format that this agent
+    /// also knows.
     pub fn planned(format: NonZeroU32, has_bootstrap: bool) -> Self {
         Self::Planned { format: format.get().min(proxy_plan::FORMAT), has_bootstrap }
     }
@@ -154,7 +155,7 @@ impl<'a> Inputs<'a> {
             peer: Default::default(),
             node: proxy.node.clone(),
         };
-        // This is the same query that found the registration, so it adds no watch.
+        // This query also found the proxy's registration, so repeating it adds no watch.
         let found = proxy.given.is_none().then(|| self.read(Query::Merged(Box::new(services)))).flatten();
         let node = match found.as_deref() {
             Some(QueryResult::NodeServices(Some((node, _)))) => Some(&**node),
@@ -204,8 +205,8 @@ impl<'a> Inputs<'a> {
         }
     }
 
-    /// Returns a service's mesh instances that match the filter, or else its terminating gateways. The filter does not apply to gateways,
-    /// because a gateway selects the instances itself, by subset name.
+    /// Returns a service's mesh instances that match `filter`. If none match, returns its terminating gateways unfiltered, because a
+    /// gateway selects the subset's instances itself.
     pub(crate) fn instances(
         &self,
         datacenter: Option<&Str>,
@@ -325,7 +326,7 @@ pub(crate) fn entry_rows(result: &QueryResult) -> &[Arc<ConfigEntry>] {
     if let QueryResult::ConfigEntries(rows) = result { rows } else { &[] }
 }
 
-/// The names and bodies of the config entries in `result` that `of` selects.
+/// Returns the name and body of each config entry in `result` for which `of` returns `Some`.
 pub(crate) fn bodies<'a, T>(
     result: &'a QueryResult,
     of: impl Fn(&'a EntryBody) -> Option<T>,

@@ -48,7 +48,7 @@ struct Verifier {
 }
 
 impl Verifier {
-    /// Whether two verifiers interfere: one would reject the other's token, or remove a header that the other has set.
+    /// Whether two JWT verifiers interfere: one would reject the other's token, or remove a header that the other has set.
     fn conflicts_with(&self, other: &Self) -> bool {
         (self.reject || other.reject) && !self.locations.is_disjoint(&other.locations)
             || !self.claim_headers.is_disjoint(&other.claim_headers)

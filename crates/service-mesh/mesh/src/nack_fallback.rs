@@ -54,8 +54,9 @@ pub(crate) fn fallbacks(
 
 pub(crate) const NO_ROOTS_VERSION: &str = "refused";
 
-/// Builds a replacement for peer roots that a proxy rejected. Envoy requires at least one certificate, so the local roots are used. This
-/// denies the peer: every TLS context with this secret requires a peer identity, which the local CA never signs.
+/// Builds a secret to replace peer CA roots that a proxy rejected. It holds the local roots, because Envoy requires at least one
+/// certificate. The peer is still denied, because TLS contexts that use this secret require a peer identity, which the local CA never
+/// signs.
 pub(crate) fn no_peer_roots(resources: &Resources, name: &str) -> Option<Resource> {
     let mut secret = resources.get(Kind::Secret, &Str::new_static(ROOTS))?.to_json(Kind::Secret);
     secret["name"] = name.into();
@@ -74,7 +75,7 @@ fn own_rules(of: &Json) -> Option<&Json> {
     of["typed_per_filter_config"].get(REQUESTS)
 }
 
-/// The access rules that a route configuration has for all of its routes.
+/// Returns the listener-level access rules of a route configuration, which apply to all its routes.
 fn listener_rules(routes: &Json) -> Option<&Json> {
     routes["typed_per_filter_config"].get(LISTENER_ACCESS)
 }
@@ -172,8 +173,8 @@ fn simplify_rules(rules: &mut Json) {
     });
 }
 
-/// Replaces a principal's user-supplied header and path conditions with the constant `value`. A principal has such conditions when its
-/// permissions also match on addresses.
+/// Replaces the user-supplied header and path conditions in an RBAC principal with the constant `value`. Such conditions appear in a
+/// principal when the intention's permissions also match on addresses.
 fn simplify_principal(principal: &mut Json, value: bool) {
     let plain = is_plain(principal);
     let Some((kind, of)) = principal.as_object_mut().and_then(|fields| fields.iter_mut().next()) else {
@@ -209,7 +210,7 @@ fn is_plain(rule: &Json) -> bool {
 /// Copies the RBAC rules of `new` into `old`. Drops filter chains that are absent from `new` or cannot hold the rules.
 fn replace(kind: Kind, old: &mut Json, new: &Json) -> Option<()> {
     if kind == Kind::Route {
-        // A gateway's per-route rules cannot be mapped reliably onto another route configuration.
+        // Give up if either side has an API gateway's access rules, because they cannot be mapped reliably onto other routes.
         let hosts = [&*old, new].into_iter().flat_map(|of| items(of, ["virtual_hosts"; 2]));
         let of_routes =
             hosts.flat_map(|host| items(host, ["routes"; 2])).any(|route| own_rules(route).is_some());

@@ -22,7 +22,7 @@ pub(crate) const ANY_COMPONENT: &str = "[^/;,]+";
 pub(crate) struct Peer(Arc<TrustBundle>);
 
 impl Peer {
-    /// Returns `None` if the bundle has no roots, or has a name that could be confused with a local name.
+    /// Validates a peer's trust bundle. Returns `None` if it has no roots, or if one of its names could be confused with a local name.
     pub(crate) fn new(bundle: &Arc<TrustBundle>) -> Option<Self> {
         let has_roots = bundle.root_pems.iter().any(|pem| !pem.trim().is_empty());
         let names = is_label(&bundle.peer) && is_trust_domain(&bundle.trust_domain);
@@ -160,7 +160,7 @@ pub(crate) struct Consumers {
 
 impl Consumers {
     pub(crate) fn read(inputs: &Inputs<'_>, owner: &Tenancy, service: &str) -> Self {
-        // Check the partition's peer list first. All proxies share that watch, so without peers no per-service watch is needed.
+        // Check the partition's peer list first. All proxies share that watch, and an empty list saves a watch per service.
         if all(inputs, owner.partition()).is_empty() {
             return Self::default();
         }

@@ -1,7 +1,7 @@
-//! The xDS stream of a built-in proxy that executes plans.
+//! The xDS stream of the built-in proxy, whose resources are called plans.
 //!
 //! All plans share one resource type, so each response contains all changes, and at most one response is unacknowledged. Nothing is resent
-//! after a NACK: the proxy has applied the plans that it could decode, and fails closed for the rest.
+//! after a NACK, because the proxy has applied the plans that it could decode and fails closed for the rest.
 
 use crate::{
     kind::Kind,
@@ -11,7 +11,7 @@ use crate::{
 use std::{collections::HashMap, sync::Arc};
 use types::Str;
 
-/// The resource that lists what the agent omitted or closed, as a JSON array of strings. It is absent when the list is empty.
+/// The name of the resource that lists what the agent omitted or disabled, as a JSON array of strings. It is not sent if empty.
 pub const REPORT: &str = "report/refused";
 
 /// A delta response to send to the proxy.

@@ -10,7 +10,7 @@ use std::{
 
 /// Default port of a proxy's outbound listener.
 pub const DEFAULT_OUTBOUND_PORT: u16 = 15_001;
-/// Each built-in iptables chain, and the chain of rules that it must jump to.
+/// Pairs each built-in iptables chain with the proxy's chain that it must jump to.
 pub const CHAINS: [(&str, &str); 2] =
     [("OUTPUT", "CONSUL_PROXY_OUTPUT"), ("PREROUTING", "CONSUL_PROXY_INBOUND")];
 

@@ -16,11 +16,11 @@ use types::Str;
 /// One resource, ready to be sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Resource {
-    /// A digest of the content. A resource with access rules has a second digest of only those rules; see `guard_of`.
+    /// A digest of the content. If the resource has access rules, a digest of those rules is appended; see `guard_of`.
     pub version: Str,
     /// The encoded resource: protobuf for Envoy, or JSON for the built-in proxy.
     pub bytes: Vec<u8>,
-    /// The dependent resources that a proxy waits for each time it receives this one.
+    /// The dependent resources, such as a cluster's endpoints, that a proxy waits for each time it receives this resource.
     pub children: Vec<(Kind, Str)>,
 }
 
@@ -113,7 +113,7 @@ impl Resources {
 
     /// Reports a part omitted from a resource that is otherwise served.
     pub(crate) fn report(&mut self, kind: Kind, subject: &str, why: String) {
-        // Parenthesize the subject so that it equals no resource name. Otherwise `keep` would restore that resource's old version.
+        // Parenthesize the subject, so that `keep` does not mistake it for a failed resource and restore that resource's old version.
         let report = (kind, Str::from(format!("({subject})")), why);
         if self.refused.last() != Some(&report) {
             self.refused.push(report);
@@ -128,7 +128,7 @@ impl Resources {
         self.of.remove(&(kind, name.clone()));
     }
 
-    /// Disables [`Self::keep`], because the proxy's previous listeners would bypass the settings that it cannot apply.
+    /// Disables [`Self::keep`]. Call it when a setting cannot be applied, because the proxy's previous listeners would bypass that setting.
     pub(crate) fn keep_nothing(&mut self) {
         self.keeps_nothing = true;
     }
@@ -199,8 +199,8 @@ impl Resources {
         }
     }
 
-    /// Frees the state needed only for building and for [`Self::keep`], and interns each resource in the pool. The result is still
-    /// usable as the `earlier` argument of a later configuration.
+    /// Frees the build-time state and interns each resource in `pool`. Afterwards [`Self::keep`] cannot be called on this value, but can
+    /// still take it as the `earlier` argument.
     pub fn compact(&mut self, pool: &mut ResourcePool) {
         let Self { mut of, refused, mut guards, .. } = std::mem::take(self);
         guards.shrink_to_fit();
@@ -269,7 +269,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Builds a cluster and a listener, which is invalid unless `is_valid` is set.
+    /// Builds a listener with these access rules. With `is_valid` it also gets a cluster; otherwise the listener is invalid.
     fn build(name: &str, is_valid: bool, access_rules: &str) -> Resources {
         let mut out = Resources::default();
         out.guard(name, &json!(access_rules));

@@ -78,8 +78,8 @@ struct Sent {
     at: u64,
 }
 
-/// The state of one resource type. Collections that every proxy fills use hash tables to save memory, because a B-tree allocates eleven
-/// entries up front.
+/// The xDS state of one resource type. Collections that are non-empty for every proxy are hash tables, which are smaller than a B-tree's
+/// first node of eleven entries.
 #[derive(Default)]
 struct Channel {
     /// Whether the proxy has requested this type.
@@ -310,7 +310,7 @@ impl Session {
             if changed.is_empty() {
                 changed.extend(peer_roots.into_iter().take(1));
             }
-            // An aggregate cluster replaces the active cluster immediately, so its members must be warmed first.
+            // Send new failover members before any changed clusters. Envoy activates an aggregate cluster without waiting for its members.
             let is_new = |name: &Str| !channel.has.contains_key(name);
             if kind == Kind::Cluster
                 && changed.iter().any(|(name, _)| name.starts_with(FAILOVER_PREFIX) && is_new(name))

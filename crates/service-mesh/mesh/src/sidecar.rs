@@ -39,7 +39,7 @@ pub(crate) fn sidecar(planning: Planning<'_>, proxy: &ServiceProxy) -> Option<Re
     let found = inputs.intentions(tenancy, IntentionsAbout::Destination, name);
     let consumers = Consumers::read(inputs, tenancy, name);
     let mesh_config = inputs.shared(tenancy, EntryKind::Mesh);
-    // This query needs `service:read`, which is implied by the `service:write` that the leaf needs.
+    // This query needs no extra permission. The leaf certificate already needs `service:write`, which implies `service:read`.
     let own = inputs.chain_parts(tenancy, name);
     let with_checks = proxy.expose.checks && !proxy.destination_service_id.is_empty();
     let checks = with_checks.then(|| inputs.checks(tenancy, &requester.node, &proxy.destination_service_id));
@@ -77,7 +77,7 @@ pub(crate) fn sidecar(planning: Planning<'_>, proxy: &ServiceProxy) -> Option<Re
     let clusters = Clusters { agent, inputs, identity: &identity, tenancy, calls_functions: !tcp_only };
     let upstreams = Upstreams::new(clusters, service, requester, &own, mesh);
     for upstream in proxy.upstreams.iter().filter(|u| u.destination_name != "*") {
-        // Check this here, because service definition files are not validated like API registrations.
+        // Reject `DestinationPort` on peer and prepared query upstreams here, because service definition files skip the API's validation.
         let has_ports = upstream.destination_peer.is_empty() && upstream.destination_type != "prepared_query";
         if has_ports || upstream.destination_port.is_empty() {
             upstreams.add(&mut out, upstream);
@@ -93,7 +93,7 @@ pub(crate) fn sidecar(planning: Planning<'_>, proxy: &ServiceProxy) -> Option<Re
     let application = expose::Application {
         address: &proxy.local_service_address,
         port: proxy.local_service_port,
-        // A custom cluster chooses its own protocol, and a Unix socket has no port for a separate HTTP/2 cluster.
+        // Also use `local_app` for HTTP/2 if it is a custom cluster, which picks its own protocol, or a Unix socket, which has no port.
         takes_http2: matches!(public.protocol().as_str(), "http2" | "grpc")
             || matches!(EscapeHatch::LOCAL_CLUSTER.read(&settings), Ok(Some(_)))
             || !proxy.local_service_socket_path.is_empty(),

@@ -90,7 +90,7 @@ impl Upstreams<'_> {
             if explicit(of, name)
                 || is_own && !inputs.chain_parts(of, name).as_deref().is_some_and(has_cluster_ip)
             {
-                // Most services never dial their own instances, so watch the own service's instances only with `DialedDirectly`.
+                // Watch the proxy's own service only if it sets `DialedDirectly`, because most services never dial their own instances.
                 if let Some(Ok(chain)) = self.clusters.chain(of, name, &Str::default(), &overrides)
                     && (!is_own
                         || is_dialed_directly(proxy)

@@ -199,7 +199,7 @@ impl Upstreams<'_> {
                 out.refused.push((Kind::Listener, Str::new(id), text));
                 None
             }
-            // Fail closed. After an error, a transparent proxy would have no filter chain and would pass the connection through.
+            // Reject connections instead of returning an error. Without a filter chain, a transparent proxy would pass them through.
             Err(_) if out.is_planned() => {
                 out.report_closed(Kind::Listener, id, function::NAME);
                 return Ok(Handler::Close);
@@ -272,7 +272,7 @@ impl Upstreams<'_> {
         let remote = (datacenter != self.clusters.agent.datacenter.as_str()).then_some(&upstream.datacenter);
         let found = self.clusters.inputs.read_in(remote, Query::Execute(Box::new(asked)), &Str::default());
         let Some(QueryResult::Executed(found)) = found.as_deref() else { return };
-        // A cluster trusts a single set of roots, so instances from a failover to a peer are dropped.
+        // Drop the instances that the query found by failing over to a peer, because a cluster trusts only one set of CA roots.
         let nodes: Vec<_> = found.nodes.iter().filter(|row| row.service.peer.is_local()).cloned().collect();
         // Accept one identity per service and datacenter in the result.
         let names: BTreeSet<String> = nodes

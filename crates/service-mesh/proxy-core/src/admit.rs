@@ -210,7 +210,7 @@ fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) 
     if method.as_str().bytes().any(|b| b.is_ascii_lowercase()) {
         return Err(Reply::bad_request("http1.invalid_method"));
     }
-    // Reject `X-Forwarded-*` in `Connection`: it would be stripped as hop-by-hop, and the last proxy mistaken for the client.
+    // Reject `X-Forwarded-*` names in `Connection`. Stripping them as hop-by-hop would make the last proxy look like the client.
     let forwarding = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
     if headers.contains_key(header::CONNECTION)
         && forwarding.iter().any(|name| is_token_in(&headers, &header::CONNECTION, name))
@@ -239,7 +239,7 @@ fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) 
     if uri.authority().is_some() || !headers.contains_key(header::HOST) {
         headers.insert(header::HOST, host);
     }
-    // Merge repeated fields: hops are counted from the end of the whole list, so rules must not match a single field.
+    // Merge repeated `X-Forwarded-For` fields. Hops are counted from the end of the whole list, so rules must not see a single field.
     if headers.get_all(FORWARDED_FOR).iter().nth(1).is_some() {
         join(&mut headers, FORWARDED_FOR, b",");
     }
@@ -252,7 +252,7 @@ fn not_a_path() -> Reply {
 
 fn parsed_target(uri: Uri) -> Result<(Uri, Target), Reply> {
     let parsed = uri.path_and_query().ok_or_else(not_a_path)?;
-    // `http://host` and `http://host?query` have an implied path. `http://host` displays it as `/`, but would send it empty.
+    // Supply the `/` that `http://host` and `http://host?query` imply. `Uri` shows the former's path as `/` but would send it empty.
     let target = match parsed.as_str() {
         "/" => PathAndQuery::from_static("/"),
         text if text.starts_with('?') || !text.is_ascii() => {

@@ -92,8 +92,8 @@ pub struct Allowed {
 }
 
 impl Allowed {
-    /// Applies the request changes and returns the response changes. Headers set by `earlier` filters are not treated as
-    /// client-supplied.
+    /// Applies the authorizer's edits to the request, and returns its edits for the response. Client-supplied values of the headers that it
+    /// controls are removed, but values set by the `earlier` filters are kept.
     pub(crate) fn apply(
         self,
         authorizer: &Authorizer,

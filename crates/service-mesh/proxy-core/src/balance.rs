@@ -169,14 +169,14 @@ impl<H: Host> Balancer<H> {
         true
     }
 
-    /// Decides whether to eject an apparently dead endpoint although the default ejection limit is reached. That limit (10%) permits no
+    /// Decides whether to eject an apparently dead endpoint beyond the default ejection limit of 10%. That limit alone would permit no
     /// ejection in a cluster of fewer than ten endpoints.
     fn make_room(&mut self, key: u64, cause: Observation, now: Duration) -> bool {
         if matches!(cause, Observation::Status(..502 | 505..)) {
             return false;
         }
-        // A sidecar returns 503 whether its application is dead or overloaded, and more ejections would worsen an overload. So end the
-        // previous provisional ejection before adding another. This also suits rolling restarts.
+        // End the previous provisional ejection before adding another, which also suits rolling restarts. A sidecar returns 503 whether its
+        // application is dead or overloaded, and accumulating ejections would worsen an overload.
         for member in self.members.iter_mut().filter(|member| member.ejections.is_provisional) {
             member.ejections.until = member.ejections.until.min(now);
         }

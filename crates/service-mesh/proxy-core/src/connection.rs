@@ -106,7 +106,7 @@ impl Connection {
         Caller { id: self.identity(), address: self.remote.map(|address| address.ip()) }
     }
 
-    /// Builds the connection's `x-forwarded-client-cert` element. Only `full` includes the certificates and their free-text fields.
+    /// Builds the connection's `x-forwarded-client-cert` element. With `full`, it also has the certificates, subject and DNS names.
     pub fn forwarded_certificate(&self, full: bool) -> Option<String> {
         let (session, peer) = (self.session.as_ref()?, self.peer()?);
         let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));

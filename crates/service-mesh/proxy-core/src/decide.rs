@@ -176,9 +176,8 @@ impl<'a> Rules<'a> {
 
     /// Whether the current rules still allow a previously allowed request. Its JWTs are not verified again.
     ///
-    /// `stages` holds a snapshot of the request before each authorizer and after the last authorizer, so that each filter is evaluated on
-    /// the request as it would arrive there. The snapshots are valid only while the current authorizers are a prefix of the authorizers in
-    /// `earlier`.
+    /// Authorizers can modify a request, so `stages` holds a copy of it from before each authorizer and after the last one. Each filter is
+    /// evaluated on the copy that it would see. The request is denied unless the current authorizers are a prefix of those in `earlier`.
     pub fn still_allow(&self, earlier: &Http, stages: &[Admitted], tokens: &Tokens) -> bool {
         let mut stages = stages.iter();
         let mut called = earlier.filters.iter().filter(|filter| matches!(filter, Filter::Authorize(_)));

@@ -66,7 +66,7 @@ pub(crate) struct Ejections {
 }
 
 impl Ejections {
-    /// Ejects the endpoint, for longer each time. Each interval without an ejection decrements the multiplier.
+    /// Ejects the endpoint for the base time multiplied by its recent ejections. That count drops by one per interval without an ejection.
     pub(crate) fn eject(&mut self, plan: &Ejection, now: Duration) {
         let interval = plan.interval.unwrap_or(defaults::EJECTION_INTERVAL).as_millis().max(1);
         let base = plan.base_time.unwrap_or(defaults::EJECTION_TIME);

@@ -1,5 +1,5 @@
-//! Scans an HTTP/2 client's frames for two things that h2 has no API for. It counts the requests that h2 itself rejects. It also rewrites
-//! the percent-encoded `:authority` that gRPC clients send on a Unix socket. h2 still validates every frame.
+//! Scans an HTTP/2 client's frames, for two tasks that h2 has no API for. The scanner counts requests, including those that h2 rejects. It
+//! also rewrites the percent-encoded `:authority` that gRPC clients send on a Unix socket. h2 still validates every frame.
 
 use crate::connection::HTTP2_PREFACE;
 use std::ops::Range;
@@ -29,7 +29,7 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// With `rewrites_authority`, each `%` in an authority becomes `_`, which preserves the entry sizes in the HPACK table.
+    /// Creates a scanner. With `rewrites_authority`, it replaces each `%` in `:authority` with `_`, which keeps HPACK table sizes intact.
     pub fn new(rewrites_authority: bool) -> Self {
         Self { rewrites_authority, left: HTTP2_PREFACE.len(), ..Self::default() }
     }

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use proxy_plan::{RateLimit, Str};
 use std::{collections::BTreeMap, time::Duration};
 
-/// The index of a virtual host, and of the route if it has its own limit.
+/// Identifies a rate limit by the index of its virtual host, and by the index of its route if it is a per-route limit.
 pub(crate) type Scope = (usize, Option<usize>);
 
 /// The rate limit token buckets of one route table, by caller. Callers without an identity share the bucket named "".

@@ -46,7 +46,8 @@ impl Target {
         }
     }
 
-    /// Returns the masked target to pass to hyper. It has the original's length, so the original can be substituted on the wire.
+    /// Returns the target with the characters that hyper rejects replaced by `_`. Its length is unchanged, so the original can be
+    /// substituted on the wire.
     pub fn masked(&self) -> &PathAndQuery {
         &self.masked
     }
@@ -111,7 +112,7 @@ mod tests {
     }
 
     proptest! {
-        /// An unmasked target bypasses hyper's validation on its way to the wire.
+        /// The original target is written to the wire without hyper's validation, so parsing must reject anything unsafe.
         #[test]
         fn a_target_cannot_break_its_request_line(raw in "(/|http://h|)[/?#\"<>`é%a]{0,6}[ \r\n\t\0\x7f]?[?\"a]{0,3}") {
             if let Some((_, target)) = read(raw.as_bytes()) {

@@ -171,7 +171,7 @@ fn is_component(name: &str, found: &str) -> bool {
     }
 }
 
-/// The components of a SPIFFE ID. An overlong ID is truncated, but remains too long to match any identity.
+/// The slash-separated components of a SPIFFE ID. Only the first ten are kept, which is still too many to match a valid identity.
 struct Id<'a> {
     parts: [&'a str; 10],
     len: usize,

@@ -178,7 +178,7 @@ sparse_plans! {
     pub struct Group {
         /// The group's priority level, numbered from 0 without gaps. Only the lowest level with a healthy endpoint gets traffic.
         pub priority: u32,
-        /// The locality pattern of the group, and its weight within the priority.
+        /// The locality pattern that the group matches, and the group's weight within its priority level.
         pub share: Option<(Str, u32)>,
         /// The group's endpoints.
         pub endpoints: Vec<Endpoint>,

@@ -45,9 +45,9 @@ plans! {
     /// How the client address is derived from `X-Forwarded-For`.
     #[derive(Copy)]
     pub enum ForwardedFor {
-        /// The client address is this many entries from the end of the header, which is forwarded unchanged.
+        /// Takes the client address from `X-Forwarded-For`, this many entries from the end. The header is forwarded unchanged.
         Trust(u32),
-        /// Like `Trust`, but the connection's address is appended to the header, and 0 selects that address.
+        /// Like `Trust`, but then appends the connection's address to the header. A count of 0 selects that address.
         Append(u32),
     }
 

@@ -45,7 +45,8 @@ pub mod xds {
     include!("../proto/generated/envoy.service.discovery.v3.rs");
 }
 
-/// The plan format version. A proxy advertises its version, and the agent fails closed for anything that version cannot express.
+/// The version of the plan format. A proxy advertises the version it supports. The agent fails closed for any setting that needs a newer
+/// one.
 pub const FORMAT: u32 = 2;
 /// The xDS node metadata key under which a proxy reports its [`FORMAT`], as a decimal string.
 pub const FORMAT_KEY: &str = "plan_format";

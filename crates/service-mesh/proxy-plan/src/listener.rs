@@ -73,7 +73,8 @@ sparse_plans! {
         /// The filter chains. The most specific match wins, comparing fields in this order without backtracking: port, address,
         /// server name, TLS, HTTP, source.
         pub chains: Vec<Chain>,
-        /// Whether to match the address before the port. If no chain matches a field's value, chains that leave the field unset apply.
+        /// Whether to match the address before the port. At each step, chains that leave the field unset apply if no chain matches its
+        /// value.
         pub address_first: bool,
         /// The chain for connections that match no other chain. Without it, such connections are closed.
         pub default_chain: Option<Box<Chain>>,
@@ -85,8 +86,8 @@ sparse_plans! {
         pub access_log: Option<Box<AccessLog>>,
     }
 
-    /// The limits of an ingress or API gateway listener; `None` means unlimited. Clients of such a listener cannot set proxy-internal
-    /// headers.
+    /// The limits of an ingress or API gateway listener, where `None` means unlimited. Such a listener does not let clients set
+    /// proxy-internal headers.
     #[derive(Copy)]
     pub struct Edge {
         /// Maximum connections per filter chain.
@@ -123,7 +124,7 @@ sparse_plans! {
         pub tls: bool,
         /// The connection starts with an HTTP request.
         pub http: bool,
-        /// The client's address is a loopback address or is in this list.
+        /// Matches if the client's address is a loopback address or is in this list.
         pub loopback_or: Vec<IpAddr>,
     }
 

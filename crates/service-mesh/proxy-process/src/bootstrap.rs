@@ -120,7 +120,7 @@ fn endpoint(cluster: &Json) -> Option<Address> {
     address(first(first(cluster, "load_assignment.endpoints"), "lb_endpoints"), "endpoint.address")
 }
 
-/// Returns the CA certificates (PEM) of a validation context, which must verify only the chain.
+/// Returns the CA certificates (PEM) of a TLS validation context. Fails if the context sets anything besides `trusted_ca`.
 fn trusted(context: &Json) -> Result<String, BootstrapError> {
     let mut fields = context.as_object().into_iter().flat_map(|fields| fields.keys());
     if let Some(other) = fields.find(|name| !matches!(name.as_str(), "trusted_ca" | "trustedCa")) {

@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed handover.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The host's network, plus sockets inherited in a hot restart or bound in advance that no listener has claimed yet.
+/// The host's network, with the listening sockets that no listener has claimed yet. These were inherited or bound in advance.
 #[derive(Default)]
 pub(crate) struct Inherited(Mutex<Vec<(SockAddr, Socket)>>);
 
@@ -68,7 +68,7 @@ impl Network for Inherited {
     }
 }
 
-/// A proxy's hot restart socket, which is handed to the successor along with the listeners.
+/// The Unix socket on which a proxy offers a hot restart. It is handed to the new process along with the listening sockets.
 pub(crate) struct HotRestart {
     name: String,
     listener: UnixListener,

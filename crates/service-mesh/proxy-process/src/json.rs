@@ -1,4 +1,4 @@
-//! Reads Envoy's messages as JSON, in which a field may be spelled in snake case or camel case. Pure.
+//! Reads Envoy's messages as JSON, in which a field may be spelled in snake case or camel case.
 
 use proxy_plan::Address;
 use serde_json::Value as Json;

@@ -1,4 +1,4 @@
-//! Converts an older agent's response (Envoy resources for a TCP-only proxy) to plans. Pure.
+//! Converts the Envoy resources that an older agent sends for a TCP-only proxy into the built-in proxy's format. Does no I/O.
 
 mod clusters;
 mod rbac;
@@ -68,8 +68,8 @@ fn listener(
     };
     let mut chains = vec![chain(local, leaf, ClientAuth::Mesh(LOCAL_ROOTS.into()))?];
     for value in of_peers {
-        // Dropping a peer's chain is safe: its clients then fail verification against the local roots, and local clients are
-        // unaffected.
+        // A peer's filter chain that cannot be converted is dropped. This is safe, because that peer's clients then fail verification
+        // against the local roots.
         let names = list(value, "filter_chain_match.server_names").iter().filter_map(Json::as_str);
         let matches = ChainMatch { server_names: names.map(Into::into).collect(), ..ChainMatch::default() };
         match peer(value).and_then(|clients| chain(value, leaf, clients)) {

@@ -18,7 +18,7 @@ pub struct Options {
     pub http: Option<HttpSource>,
     /// The admin API's address. With `None`, the admin API runs only if a static listener needs it.
     pub admin: Option<AdminAddress>,
-    /// Additional admin pages. If set, the admin API is read-only, and a wildcard address binds both IPv4 and IPv6.
+    /// Additional admin pages. Setting them also makes the admin API read-only, and binds a wildcard address on both IPv4 and IPv6.
     pub admin_pages: Option<Arc<dyn AdminPages>>,
     /// Receives connection events for additional metrics.
     pub observer: Option<Arc<dyn Observer>>,
@@ -55,7 +55,7 @@ pub struct AdminAddress {
     pub required: bool,
 }
 
-/// How to handle a startup failure: the agent rejects the proxy, the first plans have no listener, or a listener cannot be bound.
+/// What to do if at startup the agent rejects the proxy, the first configuration has no listener, or a listener cannot be bound.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Startup {
     /// The process exits with the error.
@@ -79,7 +79,7 @@ pub struct HttpSource {
 pub enum ProxyIdentity {
     /// By its service ID on the agent.
     Registered(String),
-    /// By its service ID on a catalog node that needs no agent.
+    /// By its service ID and its catalog node. The node does not need to run an agent.
     OnNode {
         /// The service ID.
         id: String,
@@ -94,7 +94,7 @@ impl Options {
     /// Maximum number of worker threads.
     pub const CONCURRENCY_MAX: usize = 1024;
 
-    /// Creates the default options: one worker, Envoy's drain time and no source of plans.
+    /// Creates the default options: one worker, Envoy's default drain time and no configuration source.
     pub fn new(environment: Environment) -> Self {
         Self {
             xds: None,

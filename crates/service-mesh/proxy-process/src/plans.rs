@@ -43,7 +43,8 @@ pub(crate) struct State {
 }
 
 impl Plans {
-    /// Applies the static resources. A port in use is not fatal: central configuration may give all proxies on a host the same port.
+    /// Applies the static resources. A port conflict is only logged, because central configuration may give all proxies on a host the same
+    /// port.
     pub(crate) async fn new(proxy: Proxy, startup: Startup, resources: Vec<Resource>) -> Self {
         let store = Store::new(resources.iter().map(Resource::key).collect());
         for error in proxy.apply(Update { changed: resources, removed: Vec::new() }).await {
@@ -92,7 +93,7 @@ impl Plans {
             if let Some(error) = failed.first() {
                 return Err(RunError::Listen(error.to_string()));
             }
-            // If a registered proxy's plans were omitted or rejected, keep running, because a later update may fix them.
+            // Keep a registered proxy running if its resources were omitted or rejected, because a later update may fix them.
             let may_recover = is_registered && !(state.refused.is_empty() && state.store.rejected.is_empty());
             if listeners().is_empty() && !may_recover {
                 return Err(RunError::NothingToDo(Vec::from_iter(state.refused.iter().cloned()).join("; ")));

@@ -117,8 +117,8 @@ impl Process {
 
     /// Serves until a signal, `POST /quitquitquit`, a hot restart or a failure, and then drains.
     ///
-    /// `follow` applies plans, and `maintain` runs until the drain. `withdraw` runs before the drain, unless another process shares the
-    /// listeners, and returns whether it deregistered the proxy.
+    /// `follow` applies configuration updates. `maintain` runs until the drain starts. `withdraw` runs just before the drain and returns
+    /// whether it deregistered the proxy. It is skipped if another process shares the listeners.
     ///
     /// # Errors
     /// `follow` fails, or a task panics.

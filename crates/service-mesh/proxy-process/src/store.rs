@@ -1,4 +1,4 @@
-//! Tracks the versions of the active plans, and computes the changes in each response. Pure.
+//! Tracks the versions of the proxy's active resources, and computes the changes in each response. Does no I/O.
 
 use proxy_plan::{Resource, Str, Update};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,8 +47,8 @@ impl Store {
         Self { reserved, ..Self::default() }
     }
 
-    /// Records changed and removed plans, the built-in proxy's xDS resources. A plan that cannot be decoded is removed to fail closed:
-    /// its previous version, which may be more permissive, would otherwise stay active.
+    /// Records changed and removed resources. A resource that cannot be decoded is removed, because its previous version may be more
+    /// permissive.
     pub(crate) fn change(&mut self, changed: &[Encoded<'_>], removed: &[String], unix_ms: u64) -> Change {
         let mut out = Change::default();
         for key in removed {

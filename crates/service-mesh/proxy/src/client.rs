@@ -20,7 +20,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Returns the connection's filter chain under the current plans. `None` if that chain would not have accepted the TLS handshake.
+    /// Selects the connection's filter chain again, from `snapshot`. Returns `None` if there is none or it authenticates clients
+    /// differently.
     pub(crate) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
         let chain = snapshot.by_address.get(&self.address)?.select(&self.facts)?;
         let wanted = chain.plan().tls.as_ref().map(|tls| &tls.clients);

@@ -36,7 +36,7 @@ const REQUESTS_MAX: usize = 32_768;
 const HEADS_BYTES_MAX: usize = 64 << 20;
 /// Maximum total bytes of bodies that the built-in proxy buffers for retries, mirrors and the gRPC bridge.
 const BODIES_BYTES_MAX: usize = 64 << 20;
-/// The maximum timer duration. A later deadline is rearmed when the timer fires.
+/// The longest timer that is set. A later deadline is capped to this, and the timer is rearmed when it fires.
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The dependencies that the process provides to a proxy.

@@ -65,7 +65,7 @@ pub(crate) async fn serve(
             }
         }
     };
-    // Select the filter chain again, because the plans may have changed during the handshake.
+    // Select the filter chain again, because the configuration may have changed during the handshake.
     drop(chain);
     let changes = client.shared.changes.subscribe();
     let Some(chain) = client.chain(&client.shared.snapshot.load()) else { return };

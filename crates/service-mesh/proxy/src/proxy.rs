@@ -148,8 +148,8 @@ impl Proxy {
         self.shared.common.connections.unused().await;
     }
 
-    /// Drains for shutdown, and returns when no client is left. Upstream listeners stay open until inbound connections and the
-    /// application's pre-existing connections have ended.
+    /// Drains for shutdown, and returns when no client is left. Outbound listeners keep accepting until all inbound connections have ended,
+    /// followed by the connections that the application had open at that point.
     pub async fn finish(&self) {
         let closing = Drain { listeners: Listeners::All, stop_accepting: true, ends_idle_tunnels: true };
         self.drain(Drain { listeners: Listeners::Public, ..closing });

@@ -149,7 +149,8 @@ pub(crate) struct Endpoint<S> {
     /// Without TLS: the bytes that the socket has not accepted yet.
     unsent: io::Cursor<Vec<u8>>,
     has_written: bool,
-    /// How many more TLS records may be sent. At a TLS 1.2 key's limit, rustls would send `close_notify` and discard further writes.
+    /// How many more TLS records may be sent under a TLS 1.2 key. At the limit, rustls would send `close_notify` and discard further
+    /// writes.
     records_left: u64,
 }
 
@@ -247,7 +248,7 @@ impl<S: Io> Endpoint<S> {
         Ok(())
     }
 
-    /// Writes what the socket accepts now and queues the rest. The queue must be empty. `last` adds a `close_notify`.
+    /// Writes what the socket accepts now and queues the rest. The queue must be empty on entry. With `last`, appends a `close_notify`.
     fn send(&mut self, cx: &mut Context<'_>, mut data: &[u8], last: bool) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
             tls.writer().write_all(data)?;
@@ -291,7 +292,7 @@ fn poll_read(socket: &mut impl Io, cx: &mut Context<'_>, buffer: &mut [u8]) -> P
     Pin::new(socket).poll_read(cx, &mut buffer).map_ok(|()| buffer.filled().len())
 }
 
-/// Appends the plaintext of `records`; rustls keeps an incomplete last record. Returns `Closing` after a `close_notify`, else `Open`.
+/// Decrypts `records` into `plaintext`. rustls buffers an incomplete last record. Returns `Closing` after a `close_notify`, else `Open`.
 fn decrypt(tls: &mut Connection, mut records: &[u8], plaintext: &mut Vec<u8>) -> io::Result<Direction> {
     loop {
         match tls.reader().into_first_chunk() {

@@ -168,7 +168,7 @@ pub(crate) fn update(shared: &Arc<Shared>, update: Update, keys: &mut KeyRegistr
     let previous = shared.snapshot.load_full();
     let (mut next, mut endpoints, mut routes_changed) = (Snapshot::clone(&previous), Vec::new(), false);
     let removed = || update.removed.iter().filter_map(|key| key.split_once('/'));
-    // Remove endpoints only together with their cluster, because the agent also omits endpoints that are still loading.
+    // Ignore removals of endpoints, because the agent also omits endpoints that are still loading. They go away with their cluster.
     for (kind, name) in removed() {
         match kind {
             "listener" => drop(Arc::make_mut(&mut next.listeners).remove(name)),

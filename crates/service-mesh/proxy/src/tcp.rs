@@ -60,7 +60,8 @@ pub(crate) async fn serve(
     let authorizers = plan.authorizers.clone();
     // A connection may outlive many updates, so retain its chain only if the access log needs it.
     let logged = chain.log().is_some().then_some(chain);
-    // The application's outbound connections survive the removal of their listener, or a change of its protocol.
+    // Rechecks the connection after a configuration update. The application's outbound connections stay open if their listener is removed
+    // or changes its protocol.
     let is_allowed = || {
         let snapshot = shared.snapshot.load();
         let Some(chain) = client.chain(&snapshot) else {
@@ -173,7 +174,7 @@ async fn connect(
     }
     let (shared, name) = (&client.shared, plan.cluster.as_ref().or(client.facts.server_name.as_ref()));
     let cluster = name.and_then(|name| shared.cluster(name, None));
-    // The SNI must not select a cluster that presents the proxy's certificate, or any client could assume the proxy's identity.
+    // Do not let the SNI select a cluster that presents this proxy's certificate. Any client could then assume the proxy's identity.
     let Some(cluster) = cluster.filter(|cluster| plan.cluster.is_some() || cluster.passes_through()) else {
         stats.no_route.increment();
         record.flag("NC");

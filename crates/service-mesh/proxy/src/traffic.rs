@@ -27,7 +27,7 @@ pub(crate) enum End {
     Idle,
 }
 
-/// Which end of a connection has sent last, and how much both have sent.
+/// Tracks which end of a connection sent data last, and how many bytes each end has sent.
 pub(crate) struct Traffic {
     pub(crate) received: Counter,
     pub(crate) sent: Counter,
@@ -101,8 +101,8 @@ impl Traffic {
         result.map(|()| End::Closed)
     }
 
-    /// Waits until all forwarded data is delivered or the receiver stalls, so that a reset loses nothing. Polls, as the kernel has no
-    /// event for this.
+    /// Waits until all forwarded data is delivered or the receiver stalls, so that a following reset loses nothing. It polls, because the
+    /// kernel has no event for delivery.
     async fn delivered(&self) {
         let mut queued = self.queued();
         let mut stalled = Duration::ZERO;

@@ -122,7 +122,7 @@ fn reference(kind: &str, name: &Str, section: &str) -> ResourceReference {
     ResourceReference { kind, name: name.clone(), section_name, ..ResourceReference::default() }
 }
 
-/// Whether one of a route's parents is this listener. The route and the gateway each come with their tenancy.
+/// Whether a route's `parents` refer to `listener` of `gateway`. `route` and `owner` are the tenancies of the route and the gateway.
 pub fn is_attached(
     (route, parents): (&Tenancy, &[ResourceReference]),
     (owner, gateway): (&Tenancy, &str),
@@ -160,7 +160,7 @@ pub fn server_names(
     parents: &[ResourceReference],
     route: &[Str],
 ) -> Vec<String> {
-    // A route attached to the whole gateway expects TLS passthrough. It binds to a terminating listener only by naming that listener.
+    // A route with server names binds to a TLS-terminating listener only if it names that listener. Otherwise it expects TLS passthrough.
     let is_named = parents.iter().any(|parent| parent.section_name == listener.name);
     let reads_sni = listener.tls.passthrough || (is_named && !listener.tls.certificates.is_empty());
     match route {

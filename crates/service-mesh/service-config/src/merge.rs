@@ -34,7 +34,8 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     }
     let mut out = service.clone();
     let proxy = out.proxy.get_or_insert_default();
-    // An upstream's mesh gateway mode comes from the proxy's registration, else the upstream defaults, else the proxy's central mode.
+    // Save the registered mesh gateway mode before merging. For upstreams, it outranks the upstream defaults, and the central mode does
+    // not.
     let registered_mode = proxy.mesh_gateway.mode.clone();
     fill_config(proxy, all.and_then(|d| d.config.as_ref()).map(Opaque::to_json), own);
     let first = |own: Option<&Str>, all: Option<&Str>| {

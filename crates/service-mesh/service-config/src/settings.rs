@@ -19,13 +19,13 @@ pub fn overlay(base: &mut Map<String, Json>, more: Map<String, Json>) {
     base.extend(more);
 }
 
-/// The only key of the `proxy-defaults` `Config` that the Raft state machine reads. It recognizes no other spelling.
+/// The only `proxy-defaults` `Config` key that the Raft state machine reads. The state machine recognizes only this exact spelling.
 pub(crate) const PROTOCOL: &str = "protocol";
 
-/// Copies the protocol in a proxy-defaults `Config` to the lowercase key. Returns `None` if nothing changes.
+/// Copies the protocol in a proxy-defaults `Config` from another spelling of its key to `protocol`. Returns `None` if nothing changes.
 ///
-/// The default protocol determines which entries are accepted. The key is normalized before proposing, so that every release applies
-/// the log identically.
+/// The default protocol determines which entries the state machine accepts. Normalizing the key before the Raft proposal lets every release
+/// apply the log identically.
 pub fn with_protocol_alias(config: &Opaque) -> Option<Opaque> {
     let mut settings = Settings::new(Some(config));
     let protocol = settings.get(PROTOCOL)?.clone();

@@ -26,7 +26,7 @@ pub fn is_http(protocol: &str) -> bool {
 pub trait Entries {
     /// Looks up an entry by tenancy, kind and case-insensitive name.
     fn entry(&self, owner: &Tenancy, kind: EntryKind, name: &str) -> Option<&ConfigEntry>;
-    /// The partition's sameness group with `DefaultForFailover`. The partition is given as the tenancy of its default namespace.
+    /// Returns the partition's sameness group that has `DefaultForFailover`. `partition` is the tenancy of its default namespace.
     fn default_group(&self, partition: &Tenancy) -> Option<&ConfigEntry>;
 }
 
@@ -73,7 +73,7 @@ impl<'a> View<'a> {
         Self::make(entries, tenancy.clone(), true)
     }
 
-    /// Sets the revision of the rules for compiling chains. The default is the revised rules.
+    /// Selects the rule set for compiling chains, so that old log entries replay as they first applied. The default is `Rules::Revised`.
     #[must_use]
     pub fn by(self, rules: Rules) -> Self {
         Self { rules, ..self }
@@ -142,8 +142,8 @@ impl<'a> View<'a> {
     pub fn defaults(&self, service: &str) -> Option<&'a ServiceDefaults> {
         body!(self, ServiceDefaults, service)
     }
-    /// Returns the ports of a service that accept plaintext, each with whether intentions apply to that traffic. Plaintext also
-    /// requires a transparent proxy and permission in the `mesh` entry.
+    /// Maps each port of a service that accepts plaintext to whether intentions apply to that traffic. The caller must still check that the
+    /// proxy is transparent and that the `mesh` entry permits plaintext.
     pub fn plaintext_ports(&self, service: &str, default_port: Option<u16>) -> BTreeMap<u16, bool> {
         let own = self.defaults(service);
         let modes = [own.map(|d| &d.mutual_tls_mode), self.proxy_defaults().map(|d| &d.mutual_tls_mode)];
@@ -226,7 +226,8 @@ impl<'a> View<'a> {
         if protocol.is_empty() { DEFAULT_PROTOCOL } else { protocol }
     }
 
-    /// The protocol in the configuration of an upstream, or `""`. Unlike [`Self::protocol`], it falls back to `proxy-defaults`.
+    /// Returns the protocol for an upstream's configuration, or `""`. Unlike [`Self::protocol`], it falls back to `proxy-defaults` even if
+    /// the service has a service-defaults entry.
     pub fn upstream_protocol(&self, service: &str) -> &str {
         let own = self.defaults(service).map(|d| &d.protocol);
         own.filter(|protocol| !protocol.is_empty()).unwrap_or(&self.default_protocol)

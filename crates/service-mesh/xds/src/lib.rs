@@ -40,7 +40,7 @@ pub trait Agent: Send + Sync + 'static {
         wait: Duration,
     ) -> BoxFuture<'a, Result<Arc<ServiceLeaf>, RequestError>>;
 
-    /// Returns the checks of a local service to expose through its proxy. They may change whenever [`Self::registrations`] does.
+    /// Returns the checks of a local service to expose through its proxy. [`Self::registrations`] signals when they may have changed.
     fn exposed_checks(&self, tenancy: &Tenancy, service: &str) -> ExposedChecks;
 
     /// Returns a receiver that is notified when this node's services or checks change.
@@ -49,7 +49,8 @@ pub trait Agent: Send + Sync + 'static {
     /// Whether any server's default intention policy is deny, in which case every agent denies by default.
     fn strict(&self) -> watch::Receiver<bool>;
 
-    /// Whether the token can read the proxy's registration, in the catalog or on this agent before it is synced. The read is consistent.
+    /// Whether the proxy is registered and readable by the token. This is a consistent read of the catalog, and also covers registrations
+    /// that this agent has not synced yet.
     fn is_registered<'a>(
         &'a self,
         token: &'a SecretToken,

@@ -16,10 +16,10 @@ const INPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between rebuilds, which batches changes.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// A proxy's input subscriptions, each with its start time while the input is still missing.
+/// A proxy's input subscriptions. Each keeps its start time until its first result has arrived.
 ///
-/// Results arrive at any time, so inputs are marked as settled only just before a build. An input that settles later counts as missing for
-/// that build, and its notification triggers the next build.
+/// Results arrive at any time, so arrivals are recorded only just before a build. An input that arrives later counts as missing for that
+/// build, and its notification triggers the next build.
 #[derive(Default)]
 struct Subscriptions(HashMap<Arc<Input>, (Subscription, Option<Instant>)>);
 
@@ -205,12 +205,12 @@ impl ProxySnapshot {
         }
     }
 
-    /// Whether the proxy's registration was not found although no watch is still pending.
+    /// Whether all watches have delivered a result and none of them contains the proxy's registration.
     pub(crate) fn lacks_registration(&self) -> bool {
         self.proxy.given.is_none() && self.service.is_none() && self.inputs.missing().next().is_none()
     }
 
-    /// Asks the agent whether the token can read the registration, because a shared watch may lag behind a write.
+    /// Checks directly whether the proxy is registered and readable by the token, because a shared watch may lag behind a write.
     ///
     /// # Errors
     /// The token is invalid, or the servers did not answer.

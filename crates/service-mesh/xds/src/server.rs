@@ -88,8 +88,8 @@ impl Xds {
         self.0.statuses.len()
     }
 
-    /// The configuration of a proxy that does not use xDS: its version, and its plans or Envoy's resources as JSON.
-    /// Waits until the version differs from `known`, at most `wait`.
+    /// Serves a blocking query for a proxy's configuration. Waits up to `wait` for a version other than `known`, then returns the version
+    /// and the resources as JSON.
     ///
     /// # Errors
     /// The token lacks permission, the proxy is not registered, or its configuration is incomplete at the timeout.

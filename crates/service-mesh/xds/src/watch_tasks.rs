@@ -10,7 +10,7 @@ use tokio::task::{AbortHandle, JoinSet};
 /// Tasks that are aborted at shutdown. Panics propagate to the owning task set.
 pub(crate) struct WatchTasks {
     set: Arc<Mutex<Option<JoinSet<()>>>>,
-    /// Kept because dropping the last clone would abort the task that joins the set.
+    /// Keeps the joining task alive. Dropping the last clone of `Tasks` would abort it.
     _owner: Tasks,
 }
 

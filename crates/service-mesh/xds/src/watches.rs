@@ -121,7 +121,7 @@ impl Subscription {
     pub(crate) fn answer(&self) -> Option<InputValue> {
         self.0.answer.lock().clone()
     }
-    /// Whether waiting is over: the watch has a value, or is not expected to get a value.
+    /// Whether there is no point in waiting longer: the watch has a value, was denied by ACLs, or failed to get a certificate.
     pub(crate) fn is_settled(&self) -> bool {
         self.0.denied.load(Relaxed) || self.leaf_error().is_some() || self.0.answer.lock().is_some()
     }
@@ -170,7 +170,7 @@ impl WatchSet {
         drop(entries);
         let mut waiting = entry.waiting.lock();
         if waiting.len() == waiting.capacity() {
-            // Prune disconnected proxies here too, because the pruning on wake-up never runs for a result that never changes.
+            // Prune disconnected proxies here too. They are otherwise pruned when the result changes, which may never happen.
             waiting.retain(|subscriber| subscriber.strong_count() > 0);
         }
         waiting.push(Arc::downgrade(subscriber));
@@ -189,7 +189,7 @@ impl WatchSet {
         });
     }
 
-    /// Spawns a watch. Each input kind has its own future type, so small watches do not pay for the largest.
+    /// Spawns a watch. Each input kind gets its own future, so that a small watch does not take the memory of the largest.
     fn start(self: &Arc<Self>, key: Key, entry: &Arc<Entry>) -> Option<AbortHandle> {
         let watch = Watch { set: self.clone(), key, entry: Arc::downgrade(entry) };
         match &*entry.input {
@@ -378,7 +378,7 @@ fn publish(entry: &Weak<Entry>, answer: InputValue) {
         return wake(&entry, |_| true);
     };
     match (&**old, &**new) {
-        // All proxies on a node share this result, but each depends only on its own registration.
+        // Wake only the proxies whose own registration changed, although all proxies on the node share this result.
         (QueryResult::NodeServices(Some((_, old))), QueryResult::NodeServices(Some((_, new)))) => {
             let old: HashMap<_, _> = old.iter().map(|service| (&service.id, service)).collect();
             let same = new.iter().filter(|service| old.get(&service.id) == Some(service));

@@ -15,7 +15,7 @@ pub(super) struct Branch<'a> {
     pub(super) condition: String,
     pub(super) share: i64,
     pub(super) verdict: Verdict<'a>,
-    /// For conditional access: the gateway's requirements, and the request modifications applied before permissions are evaluated.
+    /// Set only if access is conditional: the gateway rule's access requirements, its rewrites, and the split's header modifiers.
     pub(super) context: Option<(&'a Str, &'a Str, &'a [Rc<HeaderModifiers>])>,
 }
 
@@ -46,7 +46,7 @@ pub(super) fn effects(before: &[Branch<'_>], after: &[Branch<'_>]) -> BTreeSet<E
     // Pair old and new branches by route condition, since their targets may have changed. If a condition exists in only one version,
     // compare it with the other version's unconditional route.
     let [old, new] = [before, after].map(denied_shares);
-    // Route conditions can overlap, so a route change may move a request between any two conditions.
+    // Detect overlapping route conditions. With an overlap, a route change may move a request from any condition to any other.
     let may_overlap =
         [&old, &new].iter().any(|shares| shares.keys().filter(|condition| !condition.is_empty()).count() > 1);
     let is_mixed = old.values().chain(new.values()).collect::<BTreeSet<_>>().len() > 1;

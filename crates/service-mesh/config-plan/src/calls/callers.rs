@@ -20,7 +20,7 @@ pub(super) struct Upstream {
     pub(super) service: ServiceId,
     /// Empty for the local datacenter.
     pub(super) datacenter: Str,
-    /// Set on a second copy of the upstream, needed when some of a caller's instances use TCP and the rest use HTTP routes.
+    /// Marks an extra copy of the upstream that stands for TCP calls. It exists when only some of a caller's instances use HTTP routes.
     is_tcp_variant: bool,
 }
 
@@ -39,7 +39,7 @@ pub(super) enum CallMode {
     Routed,
     /// Through the discovery chain, without routers and splitters.
     Tcp,
-    /// Through a transparent proxy and the discovery chain, if intentions allow the upstream.
+    /// A transparent proxy routes the call through the discovery chain, if intentions allow the upstream.
     Transparent,
     /// The caller is Connect-native and dials without a proxy.
     Native,

@@ -45,7 +45,7 @@ enum Lookup<'a> {
 pub(super) struct Verdict<'a> {
     pub(super) access: Access,
     jwt: Option<&'a IntentionJwt>,
-    /// The L7 permissions that may match the request, and whether it is allowed if none does.
+    /// The L7 permissions that may match the request, and whether the request is allowed if none of them matches.
     open: (Vec<&'a IntentionPermission>, bool),
 }
 
@@ -122,7 +122,7 @@ impl<'a> Intentions<'a> {
             || (self.cluster.is_filtered && !self.permissions.may_read(kind, &name.tenancy, &name.name))
     }
 
-    /// Returns the verdict for a cross-partition call with no known export. `None` if the call is within a partition or is exported.
+    /// Returns the verdict for a cross-partition call to a service that is not known to be exported. Returns `None` for any other call.
     pub(super) fn without_export(
         &self,
         source: &ServiceId,
@@ -142,7 +142,7 @@ impl<'a> Intentions<'a> {
         })
     }
 
-    /// Whether the destination is an implicit upstream of a transparent proxy. The default policy applies only within a namespace.
+    /// Whether `destination` is an implicit upstream of the transparent proxy of `source`. Default allow covers only the same namespace.
     pub(super) fn is_upstream(&self, source: &ServiceId, destination: &ServiceId) -> bool {
         match self.find(source, destination) {
             Lookup::Found(intention) => intention.source.action != "deny",
@@ -185,8 +185,8 @@ impl<'a> Intentions<'a> {
             if matches.is_none() || permission.jwt.is_some() {
                 open.push(permission);
             }
-            // A request without the required JWT is denied by an allow permission, but bypasses a deny permission under default
-            // allow.
+            // A request that lacks the permission's JWT is denied by an allow permission. Under default allow, it bypasses a deny
+            // permission.
             let can_escape = permission.jwt.is_some() && !allows(permission) && self.cluster.default_allow;
             if matches == Some(true) && !can_escape {
                 otherwise = allows(permission) && permission.jwt.is_none();

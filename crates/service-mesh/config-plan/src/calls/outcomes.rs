@@ -77,7 +77,7 @@ pub(super) fn compare(
 }
 
 impl<'a> Side<'a> {
-    /// Collects the paths and methods that a rule and its destinations' permissions match on. Paths are given as sent, before rewrites.
+    /// Collects the paths and methods that a routing rule and its destinations' permissions match on. Paths are as sent, before rewrites.
     fn distinctions(
         self,
         source: &ServiceId,

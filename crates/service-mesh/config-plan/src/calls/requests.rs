@@ -4,7 +4,7 @@ use crate::report::Requests;
 use std::fmt;
 use types::Str;
 
-/// An exact path, or a path prefix excluding any narrower classes. A class sorts directly before the classes it contains.
+/// A class of request paths: an exact path, or a prefix minus its narrower classes. A class sorts directly before those it contains.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Paths {
     pub(super) text: Str,
@@ -49,7 +49,8 @@ pub(super) fn has_method(methods: &[Str], method: &str) -> bool {
     methods.is_empty() || methods.iter().any(|one| one == method)
 }
 
-/// Merges classes with equal results. `rows` must be sorted and have one result per method; `methods[0]` is the empty method.
+/// Merges request classes that have equal results. `rows` must be sorted and hold one result per method. `methods[0]` must be `""`, which
+/// stands for all other methods.
 pub(super) fn merge<'a, T: PartialEq>(
     rows: &'a [(Paths, Vec<T>)],
     methods: &[&str],

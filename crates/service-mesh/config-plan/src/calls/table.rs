@@ -117,7 +117,7 @@ pub(super) fn direct(version: &Version<'_>, service: &ServiceId) -> Table {
     vec![Rule::to(vec![End::new(service.to_string(), receiver(version, service.clone()))])]
 }
 
-/// Builds the table for a transparent proxy whose intentions do not allow the service as an upstream.
+/// Builds a deny-all table, for a transparent proxy that intentions do not allow to call `service`.
 pub(super) fn closed(service: &ServiceId) -> Table {
     vec![Rule::to(vec![End::new(service.to_string(), Receiver::Other(Access::Denied))])]
 }
@@ -168,7 +168,7 @@ pub(super) fn of_view(
     routes.iter().map(rule).collect()
 }
 
-/// Collects the final targets below `node`. Recursion is at most three deep: a route's splits, a service's splitter, a resolver.
+/// Collects the final targets below `node`. Recursion is at most three levels deep: route splits, service splitter, resolver.
 fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End> {
     match chain.nodes.get(node) {
         Some(Node::Splitter { splits, .. }) => (splits.iter().filter(|split| split.weight.0 > 0))

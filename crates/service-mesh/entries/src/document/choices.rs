@@ -6,7 +6,7 @@ use types::entry::EntryKind;
 pub(crate) const PROTOCOLS: &[&str] = &["tcp", "http", "http2", "grpc"];
 
 impl Value<'_> {
-    /// Returns an error message if the field has a fixed set of values and this value is not in it.
+    /// Returns an error message if the field is an enumeration and this value is not one of its choices.
     pub(crate) fn invalid_choice(&self) -> Option<String> {
         let valid: &[&str] = match (self.field.record, self.field.name) {
             ("ServiceDefaults" | "UpstreamSettings" | "IngressListener", "Protocol") => PROTOCOLS,

@@ -35,7 +35,7 @@ impl Document<'_> {
         all
     }
 
-    /// Returns the values outside their field's fixed set, which may explain a validation error.
+    /// Returns the values that are not among their field's valid choices. They may explain a validation error.
     pub fn invalid_choices(&self) -> Vec<Mistake> {
         let invalid = self.values.iter().filter_map(|value| Some(value.mistake(&value.invalid_choice()?)));
         invalid.take(MISTAKES_MAX).collect()

@@ -14,7 +14,7 @@ use types::entry::{IntentionHttp, IntentionJwt, IntentionPermission, IntentionSo
 
 /// Longest name, namespace or partition of a source, in bytes.
 const SOURCE_NAME_MAX: usize = 512;
-/// Maximum providers and claims in an entry's JWT requirement. Proxies get a copy of it for each source with permissions.
+/// Maximum providers and claims in an entry's JWT requirement. The proxy's configuration repeats it for each source with permissions.
 const JWT_CONDITIONS_MAX: usize = 64;
 /// Maximum combined length of a claim's path and value, in bytes.
 const JWT_CLAIM_MAX: usize = 1024;

@@ -1,7 +1,7 @@
 //! The key set of a jwt-provider, in a form that Envoy can load.
 //!
-//! [`KeySet::of`] is used both to validate writes and to build proxy configuration. If a stored provider is invalid, proxies therefore
-//! reject that provider's tokens, and other providers keep working.
+//! [`KeySet::of`] is used both to validate writes and to build proxy configuration. An invalid stored provider therefore never reaches a
+//! proxy: its tokens are rejected, and other providers keep working.
 
 use crate::{Refusal, refusal::ensure};
 use base64::{
@@ -127,7 +127,7 @@ fn server(remote: &RemoteKeySet) -> Result<Server<'_>, Refusal> {
     };
     let discovery_type = match remote.cluster.as_ref().map_or("", |c| c.discovery_type.as_str()) {
         _ if host.parse::<IpAddr>().is_ok() => "STATIC",
-        // Map STATIC to STRICT_DNS here: Consul accepts STATIC with a host name, which Envoy has to resolve.
+        // Treat STATIC as STRICT_DNS, because Consul accepts STATIC with a host name that Envoy then has to resolve.
         "" | "STRICT_DNS" | "STATIC" => "STRICT_DNS",
         "LOGICAL_DNS" => "LOGICAL_DNS",
         other => {

@@ -70,7 +70,7 @@ impl Linter<'_> {
     }
 }
 
-/// Whether traffic for a service reaches its own instances. If not, the entries that redirect the traffic are linted separately.
+/// Whether traffic for `service` ends at its own instances. If another entry redirects the traffic, that entry is linted instead.
 fn needs_instances(view: &View<'_>, service: &str, enters: Step) -> bool {
     let external = view.defaults(service).is_some_and(|d| {
         let lambda = d.envoy_extensions.iter().any(|e| e.name == "builtin/aws/lambda");
@@ -82,14 +82,14 @@ fn needs_instances(view: &View<'_>, service: &str, enters: Step) -> bool {
     !(external || leads_on || service == "*")
 }
 
-/// Returns an entry's references to services in the local datacenter, each with the discovery chain step where its traffic enters.
+/// Returns an entry's references to services in the local datacenter, each with the discovery chain step at which traffic enters.
 ///
-/// The implicit default route is ignored: a service without instances often has routes for only some paths.
+/// A router's implicit default route is ignored, because a service without instances often routes only some paths.
 fn local_links(entry: &ConfigEntry) -> impl Iterator<Item = (ServiceLink<'_>, Step)> {
     entry.service_links().into_iter().filter_map(|to| Some((to, first_step(to.field)?)))
 }
 
-/// The discovery chain step where the field's traffic enters. `None` if it targets no mesh instances in the local datacenter.
+/// Returns the discovery chain step at which traffic sent through `field` enters. `None` if it reaches no local mesh instances.
 fn first_step(field: LinkField<'_>) -> Option<Step> {
     let forwards = |to: &RouteDestination| {
         to.splits.is_empty() && to.policy.redirect.is_none() && to.policy.direct_response.is_none()

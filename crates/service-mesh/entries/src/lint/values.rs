@@ -5,7 +5,7 @@ use crate::document::{Document, PROTOCOLS, Value, fields_of, invalid_choice, mem
 use syntax::{Data, Member};
 use types::entry::{EntryKind, Shape};
 
-/// The `Config` keys that Praetor or Consul reads. Other proxies may read any key, so only near misses are reported.
+/// The proxy `Config` keys that Praetor or Consul reads. Third-party proxies may read other keys, so only likely typos are reported.
 const PROXY_KEYS: &str = "protocol bind_address bind_port local_service_address handshake_timeout_ms connect_timeout_ms \
     local_connect_timeout_ms local_request_timeout_ms local_idle_timeout_ms xds_fetch_timeout_ms max_inbound_connections \
     max_request_headers_kb balance_inbound_connections balance_outbound_connections envoy_bootstrap_json_tpl envoy_cluster_json \

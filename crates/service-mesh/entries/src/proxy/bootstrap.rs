@@ -24,7 +24,7 @@ pub fn messages(config: &Settings, key: &str) -> Result<Vec<Json>, Refusal> {
     let list = if text.starts_with('[') { text.to_owned() } else { format!("[{text}]") };
     let mut list: Vec<Json> =
         serde_json::from_str(&list).map_err(|e| format!("{key} is not valid JSON: {e}"))?;
-    // Strip `@type`. Users include it as in other `envoy_*_json` keys, but it is an unknown field in the bootstrap.
+    // Strip `@type`. Users add it because other `envoy_*_json` keys take it, but Envoy's bootstrap has no such field.
     for fields in list.iter_mut().filter_map(Json::as_object_mut) {
         fields.remove("@type");
     }

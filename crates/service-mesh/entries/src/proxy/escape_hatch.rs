@@ -41,7 +41,7 @@ impl EscapeHatch {
             serde_json::from_str(text).map_err(|e| format!("{key} is not valid JSON: {e}"))?;
         super::require(value.is_object(), format_args!("{key} is not a JSON object"))?;
         if message == CLUSTER_TYPE && value["name"].as_str().is_none_or(str::is_empty) {
-            // Envoy requires a cluster name. `local_app` also works for an upstream's cluster, which is renamed later.
+            // Envoy requires a cluster name, so supply a placeholder. An upstream's cluster gets its real name later.
             value["name"] = "local_app".into();
         }
         let value = envoy::validate(message, &value).map_err(|e| format!("{key}: {:.512}", e.to_string()))?;
@@ -53,7 +53,7 @@ impl EscapeHatch {
     }
 }
 
-/// Returns the errors in an upstream's escape hatches. They are only warnings, because clients expect any text to be accepted.
+/// Validates an upstream's escape hatches. The errors are only warnings, because clients expect any text to be accepted.
 pub(crate) fn of_upstream(upstream: &UpstreamSettings) -> impl Iterator<Item = String> {
     let given = [
         (EscapeHatch::CLUSTER, &upstream.envoy_cluster_json),

@@ -74,12 +74,12 @@ pub struct Context {
     pub rewrites_prefix: bool,
     /// The route has a retry condition.
     pub retries: bool,
-    /// The route is in a `service-router` and targets the router's own service, so the destination's sidecars know the route.
+    /// The route is in a `service-router` and targets that router's own service. Only then do the destination's sidecars know the route.
     pub stays_in_service: bool,
 }
 
 impl Context {
-    /// Derives the context from a route's destination. Only the caller can tell whether the route stays in its service.
+    /// Derives the context from a route's destination. `stays_in_service` is left false for the caller to set.
     pub(crate) fn of(to: &RouteDestination) -> Self {
         let (policy, response_headers) = (to.policy.clone(), to.response_headers.clone());
         Self {

@@ -39,7 +39,8 @@ fn normalize_external(services: &mut [ExternalService]) {
     }
 }
 
-/// Clears a reference's tenancy if it equals the entry's. Kubernetes controllers set this field, but older servers cannot store it.
+/// Fills in the default kind of each reference, and clears a partition or namespace that equals the entry's own. Kubernetes controllers
+/// always set these two fields, but older servers cannot store them.
 fn normalize_references(owner: &Tenancy, references: &mut [ResourceReference], kind: &'static str) {
     for r in references {
         if r.kind.is_empty() {

@@ -62,7 +62,7 @@ pub(super) fn check(name: &str, b: &JwtProvider) -> Checked {
 }
 
 fn check_headers(b: &JwtProvider) -> Checked {
-    // Reject `Host`: Envoy removes the token and forwarding headers from a request, and cannot route without `Host`.
+    // Reject `Host` as a token or forwarding header. Envoy removes those headers from a request, and cannot route without `Host`.
     let check_name = |field_path: &str, name: &str| {
         ensure(is_header_name(name) && !name.eq_ignore_ascii_case("host"), || {
             format!("{field_path} must be a valid header name other than Host")
@@ -78,7 +78,7 @@ fn check_headers(b: &JwtProvider) -> Checked {
     ensure(b.claims_to_headers.len() <= CLAIM_HEADERS_MAX, || {
         format!("ClaimsToHeaders has more than {CLAIM_HEADERS_MAX} items")
     })?;
-    // A claim header must not reuse these names, because it is stripped from the request before JWTs and intentions are checked.
+    // Collect the names that a claim header must not use. Claim headers are stripped before JWTs and intentions are checked.
     let locations = b.locations.iter().filter_map(|l| Some(l.header.as_ref()?.name.as_str()));
     let mut taken: BTreeSet<String> = locations
         .chain(b.forwarding.iter().map(|f| f.header_name.as_str()))

@@ -44,7 +44,7 @@ pub(crate) fn has_valid_regexes(source: &IntentionSource) -> bool {
     all.all(|regex| check_stored(regex).is_ok())
 }
 
-/// Validates a stored regex, which may predate the size limit. The limit here is looser: roughly where RE2 runs out of memory.
+/// Validates a stored regex, which may predate the size limit. It applies a looser limit: roughly the size at which RE2 runs out of memory.
 pub(crate) fn check_stored(regex: &str) -> Result<(), pattern::Error> {
     pattern::check(regex, &mut Budget::new(3 * pattern::SIZE_MAX))
 }

@@ -53,7 +53,7 @@ pub(super) fn check(name: &str, pairs: &Map, b: &ServiceDefaults) -> Checked {
         ));
     }
     inbound::check(b, &mut errors);
-    // An empty protocol is inherited from proxy-defaults, so it may be HTTP.
+    // Treat an empty protocol as HTTP here, because the service's proxy may inherit HTTP from proxy-defaults.
     extensions(&b.envoy_extensions, b.protocol != "tcp", &mut errors);
     if let Some(d) = &b.destination {
         if b.upstream_config.is_some() {
@@ -89,8 +89,8 @@ fn mutual_tls_mode(mode: &str) -> Checked {
     })
 }
 
-/// Returns warnings for unknown modes. Such modes are stored as is: clients expect the write to succeed, and tools compare the stored entry
-/// with what they wrote.
+/// Returns warnings for unknown proxy and mesh gateway modes. They are stored unchanged, because clients expect the write to succeed and
+/// tools compare the stored entry with what they wrote.
 pub(super) fn unknown_modes(mode: &str, gateway: &str) -> Vec<String> {
     let mode = types::validate::proxy_mode(mode).err();
     let gateway = types::validate::mesh_gateway_mode(gateway).err();

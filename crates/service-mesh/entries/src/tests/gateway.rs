@@ -355,7 +355,7 @@ fn policies_of_api_gateways() {
         assert!(found.starts_with(start), "{value}: {found}");
     }
     read(&rule(json!({"Filters": respond}))).unwrap();
-    // Consul's clients send empty blocks, which older servers must still be able to store.
+    // Consul's clients send empty blocks. These must not require a newer storage format, so that older servers can store the entry.
     assert_eq!(read(&of_service(json!({"JWT": {}}))).unwrap().format(), 1);
 }
 

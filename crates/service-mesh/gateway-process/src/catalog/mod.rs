@@ -1,7 +1,7 @@
-//! Watches the catalog with blocking queries, for a gateway whose agent cannot stream proxy configuration (plans).
+//! Watches the catalog with blocking queries, for a gateway whose agent cannot supply proxy configuration.
 //!
-//! One task owns the [`model::Model`] and publishes routing tables. Each watch runs in its own task and sends updates to the owner
-//! through a bounded channel. While the agent is unreachable, the last table stays in use.
+//! One task owns the [`model::Model`] and publishes routing tables. Each watch runs in its own task and sends updates to the owner through
+//! a bounded channel. While the agent is unreachable, the last table stays in use.
 
 pub mod model;
 pub mod peers;
@@ -49,7 +49,7 @@ pub struct Reply {
 
 /// The HTTP API of an agent.
 pub(crate) trait AgentApi: Send + Sync + 'static {
-    /// Sends a GET request. `path` and `query` must not be percent-encoded. Cancel safe. The error names the address and the cause.
+    /// Sends a GET request. The caller must not percent-encode `path` or `query`. Errors include the address and cause. Cancel safe.
     fn get<'a>(
         &'a self,
         path: &'a str,
@@ -57,8 +57,8 @@ pub(crate) trait AgentApi: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Reply, String>>;
 
-    /// Called when the agent is reachable again after an outage. It is synchronous because the calling watch may be cancelled at any await
-    /// point. A restarted agent's first catalog response typically causes such a cancellation.
+    /// Called when the agent is reachable again after an outage. It is not async, because the calling watch could be cancelled midway. A
+    /// restarted agent's first catalog response typically causes such a cancellation.
     fn reconnected(&self) {}
 }
 
@@ -110,8 +110,8 @@ impl CatalogWatcher {
         }
     }
 
-    /// Publishes a routing table after each change, until publishing fails. Set `has_routes` if the gateway already has routes, which
-    /// failed queries must not remove.
+    /// Publishes a routing table after each change, until publishing fails. Set `has_routes` if the gateway already serves routes, so that
+    /// failed queries do not remove them.
     pub async fn run<E, F: Future<Output = Result<(), E>>>(
         mut self,
         has_routes: bool,

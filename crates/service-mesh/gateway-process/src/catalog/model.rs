@@ -1,4 +1,4 @@
-//! Builds a [`RoutingInputs`] from the agent's responses, and determines the required queries. Pure.
+//! Builds a [`RoutingInputs`] from the agent's responses, and determines which queries to run. Does no I/O.
 
 use super::peers::{PeerRead, PeerResponse, Peers};
 use crate::table::{Endpoints, HostPort, RemoteGateway, RoutingInputs, Server};
@@ -63,7 +63,7 @@ pub enum Read {
 }
 
 impl Read {
-    /// Whether the query can fail permanently in a healthy datacenter: peering may be disabled or denied, or a subset filter invalid.
+    /// Whether the query may keep failing in a healthy datacenter, e.g. because peering is disabled or a subset filter is invalid.
     pub fn is_optional(&self) -> bool {
         matches!(self, Self::Peer(_) | Self::Endpoints(InstancesOf { subset: Some(_), .. }))
     }
@@ -120,8 +120,8 @@ impl Model {
         self.names.is_some() || !self.inputs.servers.is_empty()
     }
 
-    /// Whether every query has returned, so that a missing name really does not exist. A query that failed counts as returned: an agent may
-    /// lack a trust domain for a long time, and routes to servers work without it.
+    /// Whether every query has returned, so that a name without a route really does not exist. Failed queries count as returned, because an
+    /// agent may lack a trust domain for a long time and routes to servers do not need one.
     pub fn complete(&self) -> bool {
         let known = |read: &Read| match read {
             Read::Endpoints(of) => self.endpoints.contains_key(of),

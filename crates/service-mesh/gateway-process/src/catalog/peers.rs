@@ -1,4 +1,4 @@
-//! Builds the peering routes from the agent's responses, and determines the required queries. Pure.
+//! Builds the peering routes from the agent's responses, and determines which queries to run. Does no I/O.
 
 use super::model::SERVICES_MAX;
 use crate::table::{Export, HostPort, Peering, Target};
@@ -89,7 +89,7 @@ impl Peers {
         self.get(&PeerRead::Mesh) == Some(&PeerResponse::Mesh(true))
     }
 
-    /// Exported services and their peers. Without `peering:read`, every named peer is assumed to exist.
+    /// Returns each exported service with its consumer peers. If the token lacks `peering:read`, every named peer is assumed to exist.
     fn exports(&self) -> impl Iterator<Item = (&String, BTreeSet<String>)> {
         let exists = |peer: &&String| match self.get(&PeerRead::Peerings) {
             Some(PeerResponse::Peerings(live)) => live.contains_key(*peer),

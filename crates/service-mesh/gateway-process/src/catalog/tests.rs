@@ -156,7 +156,7 @@ async fn servers_first_then_services_then_other_datacenters() {
     until("web", || hosts(&gateway, web).is_some()).await;
     assert_eq!(hosts(&gateway, web).unwrap(), ["10.0.0.7", "10.0.0.8"]);
 
-    // The agent applies subset filters, and warnings exclude an instance only with `OnlyPassing`.
+    // Define a subset. The agent evaluates its filter, and `OnlyPassing` also excludes the instance that has a warning.
     fake.set("/v1/health/connect/web?Service.Meta.v == \"1\"", ENDPOINTS);
     fake.set(
         "/v1/config/service-resolver",

@@ -17,7 +17,7 @@ use tokio::{sync::SemaphorePermit, time::Instant};
 
 /// The wait time of a blocking query.
 const WAIT: Duration = Duration::from_secs(300);
-/// Added to the request timeout, beyond the wait time and the agent's jitter (1/16), for network delays.
+/// Slack for network delays in a blocking query's timeout, on top of the wait time and the agent's jitter (1/16).
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 /// Maximum staleness of endpoints when there are more services than concurrent queries.
 const STALENESS_MAX: Duration = Duration::from_secs(2);
@@ -96,8 +96,8 @@ impl Watch {
         }
     }
 
-    /// Acquires a connection permit if the number of such queries grows with the catalog. Also returns the wait time, which shrinks when
-    /// queries must share connections.
+    /// Waits for a connection permit if this query is of a kind that scales with the catalog. Also returns the blocking query's wait time,
+    /// which is shortened when there are more queries than connections.
     async fn acquire_slot(&self) -> (Option<SemaphorePermit<'_>>, Duration) {
         if !self.counted {
             return (None, WAIT);

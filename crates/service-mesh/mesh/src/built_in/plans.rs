@@ -36,7 +36,7 @@ const BOOTSTRAP_KEYS: [&str; 2] = ["envoy_prometheus_bind_addr", "envoy_stats_bi
 const TLS_SETTINGS: &str = "the choice of TLS versions and cipher suites";
 const SDS: &str = "a certificate from SDS";
 
-/// State for adapting one proxy's plans: settings to add, and listeners and clusters to close.
+/// State for adapting resources to the built-in proxy: settings to add, and the listeners and clusters that must fail closed.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Plans {
     is_gateway: bool,
@@ -106,7 +106,7 @@ impl Plans {
     pub(crate) fn unsupported_in(&self, cluster: &Cluster, extensions: &Extensions) -> Option<Str> {
         let tls = cluster.tls.as_deref();
         let is_application = Side::of(Kind::Cluster, &cluster.name) == Some(Side::Inbound);
-        // Closing the public listener is not enough, because exposed paths also use the application's cluster.
+        // A custom local cluster also disables the application's cluster, because exposed paths reach it without the public listener.
         (self.has_custom_application && is_application)
             .then_some(LOCAL_CLUSTER_KEY)
             .or_else(|| matches!(cluster.discovery, Discovery::Lambda(_)).then_some(function::NAME))
@@ -125,8 +125,8 @@ impl Plans {
         self.closed.contains_key(cluster)
     }
 
-    /// Adapts a listener, closing the filter chains that need Envoy. Returns the listener (unless all chains are closed) and the
-    /// unsupported settings. A closed chain keeps its match, so that its connections do not fall through to a broader chain.
+    /// Adapts a listener to the built-in proxy. Filter chains that need Envoy reject their connections, so that those do not fall through
+    /// to a broader chain. Returns the listener, unless all its chains reject, and the unsupported settings.
     pub(crate) fn adapt(
         &mut self,
         mut listener: Listener,
@@ -150,7 +150,7 @@ impl Plans {
         (is_useful.then_some(listener), settings)
     }
 
-    /// Returns the unsupported setting that requires closing a filter chain, if any.
+    /// Returns the unsupported setting, if any, because of which a filter chain must reject its connections.
     fn closing<'a>(&'a self, listener: &str, chain: &Chain, extensions: &'a Extensions) -> Option<&'a str> {
         let (target, own) = match &chain.handler {
             Handler::Close => return None,

@@ -152,7 +152,7 @@ pub(super) struct Planned {
 }
 
 impl Planned {
-    /// Returns `None` if the authorizer needs Envoy metadata, which the built-in proxy cannot send.
+    /// Translates the authorizer for the built-in proxy. Returns `None` if it needs Envoy metadata, which that proxy cannot send.
     fn new(config: &Settings, target: &Target) -> Option<Self> {
         let needs_metadata = config.list("MetadataContextNamespaces").iter().any(|name| name != "consul");
         if needs_metadata || !config.text("BootstrapMetadataLabelsKey").is_empty() {
@@ -240,7 +240,7 @@ fn headers(of: &Settings, key: &str) -> Vec<(types::Str, types::Str)> {
     each.map(|pair| (pair.text("Key").into(), envoy::format::escape(pair.text("Value")).into())).collect()
 }
 
-/// Parses header name matchers. They always ignore case, since a failed match would let a client-supplied header through.
+/// Parses header name matchers. They always ignore case, because a missed match would let a client-supplied header through.
 fn names(of: &Settings, key: &str) -> Vec<Text> {
     let one = |value: &Json| {
         let args = Settings::of(Some(value.clone()));

@@ -211,7 +211,7 @@ impl Gateway<'_> {
         ("http".to_owned(), vec![http::chain(Handler::Http(http))])
     }
 
-    /// The listeners of a port that a route names as its parents.
+    /// Returns the listeners on `port` that a route attaches to through its `parents`.
     fn parents<'p>(
         &self,
         route: &ConfigEntry,

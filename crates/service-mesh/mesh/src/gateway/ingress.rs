@@ -44,7 +44,8 @@ pub(crate) fn ingress(planning: Planning<'_>) -> Option<Resources> {
         _ => &none,
     };
     let (roots, mesh_config) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
-    // Put the public host names in a separate leaf. The mesh leaf must stay small, because sidecars copy it into a request header.
+    // Put the public host names in a separate leaf certificate. The mesh certificate must stay small, because sidecars copy it into a
+    // request header.
     let (hosts, left_out) = hosts(agent, body);
     let qualifier = if hosts.is_empty() { "" } else { "?hosts" };
     let (leaf, public_leaf) = (inputs.leaf(tenancy, &name), inputs.leaf_for(tenancy, &name, hosts));

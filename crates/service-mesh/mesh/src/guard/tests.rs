@@ -8,7 +8,7 @@ fn jwt(provider: &str) -> Json {
     json!({ "Providers": [{ "Name": provider }] })
 }
 
-/// A sidecar of `web`. The provider `unusable` has no CA for its JWKS server.
+/// Configures a sidecar of `web` with these entries. The JWT provider `unusable` has no CA for its JWKS server.
 fn sidecar(mut defaults: Json, mut intentions: Json) -> Resources {
     let mut world = World::planned();
     for (entry, kind) in [(&mut defaults, "service-defaults"), (&mut intentions, "service-intentions")] {

@@ -82,7 +82,8 @@ pub(crate) fn of_gateway(
         let all = std::iter::once(planner.matches(p)).chain(p.jwt.iter().map(|jwt| token(issuers, jwt)));
         Permission { when: Condition::All(all.collect()), allow: p.action == "allow" }
     };
-    // Fail closed if a JWT provider is unusable. Its condition would never match, which would disable a deny or an allow's exclusion.
+    // Turn a permission into a deny if it needs an unusable JWT provider to deny or exclude requests. The provider's condition would never
+    // match, which would let those requests through.
     let unknown = |jwt: &IntentionJwt| jwt.providers.iter().any(|p| !issuers.contains_key(&fold(&p.name)));
     let is_unverifiable = |p: &IntentionPermission| match p.action == "allow" {
         true => p.not.iter().flat_map(|not| &not.jwt).any(unknown),
@@ -159,10 +160,10 @@ impl Planner<'_> {
         Gateways { trust_domain: trust_domain.into(), partition: self.tenancy.partition().into() }
     }
 
-    /// Returns an extra source to deny under default allow: traffic that a mesh gateway forwards from anyone but a known consumer peer.
+    /// Returns an extra source to deny under default allow: requests that a mesh gateway forwards from anyone but a known consumer peer.
     ///
-    /// If this chain cannot tell forwarded callers apart, the source is needed only when an intention restricts a peer. Otherwise the
-    /// gateway's own export check suffices.
+    /// A filter chain that cannot identify forwarded callers needs this source only if some intention restricts a peer. Without such an
+    /// intention, the gateway's own export check suffices.
     fn unidentified(&self, intentions: &[Intention<'_>]) -> Option<Source> {
         let Callers::Mesh { trust_domain, forwarded } = self.chain.callers else { return None };
         let known = if self.chain.http { forwarded } else { &[] };
@@ -269,8 +270,8 @@ fn bare_address() -> String {
     compressed.chain(others).collect::<Vec<_>>().join("|")
 }
 
-/// Builds a condition that the client's `X-Forwarded-For` entry, `hops` from the end, is a bare IP address. If the entry has another form,
-/// e.g. with a port, Envoy uses the connection's address, and so mistakes a trusted proxy for the client.
+/// Builds a condition that the client's `X-Forwarded-For` entry, `hops` from the end, is a bare IP address. Envoy cannot parse other forms,
+/// such as one with a port. It would fall back to the connection's address and mistake a trusted proxy for the client.
 fn readable_client(hops: u32) -> Condition {
     let later = hops - 1;
     let mut regex = format!(r"(?:.*,)?[ \t]*(?:{})[ \t]*(?:,[^,]*){{{later}}}", bare_address());
@@ -319,7 +320,7 @@ fn request(http: &IntentionHttp, permits: bool) -> Vec<Condition> {
         .collect()
 }
 
-/// Builds a header condition. An inverted match applies to a missing header only if that results in a deny.
+/// Builds a header condition. If the header is missing, an inverted match fails closed: it matches only where a match denies.
 fn header(h: &IntentionHeaderMatch, permits: bool) -> Condition {
     let text =
         |text: &Str, how: fn(Str, bool) -> Text| (!text.is_empty()).then(|| how(text.clone(), h.ignore_case));

@@ -127,10 +127,9 @@ pub(crate) fn passed_through(plan: Cluster) -> Cluster {
     }
 }
 
-/// Adapts a cluster to the mesh gateways of a peer that exports the service with this protocol.
+/// Adapts a cluster whose endpoints are a peer's mesh gateways. `exported` is the protocol with which the peer exports the service.
 pub(crate) fn for_peer(mut plan: Cluster, exported: &str) -> Cluster {
-    // A gateway that terminates HTTP accepts HTTP/1.1 and HTTP/2, so all upstreams sharing the cluster can use the exporter's
-    // protocol.
+    // Use the exporter's protocol for every upstream that shares this cluster. The peer's gateway accepts both HTTP/1.1 and HTTP/2.
     if is_http(exported) {
         plan.protocol = upstream_protocol(exported);
     }

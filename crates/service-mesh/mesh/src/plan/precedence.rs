@@ -43,8 +43,8 @@ impl Precedence {
         }
     }
 
-    /// Encodes this Gateway API rank as a rule `Priority`. It is independent of other rules, so routes can be written individually.
-    /// Each criterion occupies enough decimal digits for the API's limits.
+    /// Encodes this Gateway API rank as a rule `Priority`, with enough decimal digits per criterion for the API's limits. The value does
+    /// not depend on other rules, so routes can be written individually.
     pub fn as_priority(self) -> i64 {
         let criteria = [
             (self.hostname, 1000),

@@ -252,7 +252,7 @@ struct Planner<'a> {
     chain: &'a Chain,
     defaults: Option<&'a RouteDefaults>,
     left_out: Vec<String>,
-    /// Errors of omitted header modifiers. They are reported after `left_out`, since a missing route matters more.
+    /// Why header modifiers were omitted. These errors are reported after `left_out`, because a missing route matters more.
     bad_headers: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Takes the plans of a proxy, and encodes them for Envoy or for the built-in proxy.
+//! Encodes a proxy's listeners, routes and clusters for Envoy or for the built-in proxy.
 
 use super::{Resource, Resources, Style, digest};
 use crate::{

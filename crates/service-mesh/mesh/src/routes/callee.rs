@@ -1,7 +1,7 @@
 //! The parts of a service's router and route defaults that the service's own proxy applies.
 //!
-//! Only the caller knows which route a request matched, so the caller names the route's fault in a header. That header can only select
-//! among the faults that the callee's own router defines.
+//! Only the caller knows which route a request matched, so it requests that route's fault injection through a header. The header can only
+//! select among the faults that the callee's own router defines.
 
 use crate::plan::routes::callee_fault;
 use proxy_plan::{Action, FAULT_HEADER, Fault, Filter, VirtualHost};
@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, time::Duration};
 /// The route policy that the destination's proxy applies to inbound requests.
 pub(crate) struct Callee {
     faults: BTreeSet<Fault>,
-    /// Zero (disabled) if callers enforce the timeout, so that this proxy's default timeout does not fire first.
+    /// The request timeout. It is zero (disabled) if callers enforce their own, so that this proxy's default does not fire first.
     timeout: Option<Duration>,
     idle_timeout: Option<Duration>,
 }

@@ -21,7 +21,7 @@ use serde_json::{Value as Json, json};
 pub(super) struct Custom(Result<Json, String>);
 
 impl Custom {
-    /// Returns `None` if the key is unset, or for the built-in proxy, whose public listener is then closed.
+    /// Reads `envoy_public_listener_json`. Returns `None` if it is unset, or for the built-in proxy, which fails closed instead.
     pub(super) fn read(out: &Resources, settings: &Settings) -> Option<Self> {
         EscapeHatch::PUBLIC_LISTENER
             .read(settings)
@@ -105,12 +105,12 @@ fn protect_chain(chain: &mut Json, inbound: &Inbound, writer: Writer) -> Result<
     Ok(())
 }
 
-/// Makes the connection managers of a chain skip this many entries at the end of `X-Forwarded-For`.
+/// Makes a filter chain's HTTP connection managers skip the last `skipped` entries of `X-Forwarded-For`.
 fn trust_hops(chain: &mut Json, skipped: u32) {
     let filters = chain.get_mut("filters").and_then(Json::as_array_mut).into_iter().flatten();
     let settings = filters.filter_map(|filter| field(filter, "typed_config", "typedConfig")?.as_object_mut());
     for manager in settings.filter(|settings| settings.contains_key("http_filters")) {
-        // With `use_remote_address`, 0 trusted hops selects the connection's address instead of the last `X-Forwarded-For` entry.
+        // Add one hop with `use_remote_address`, where 0 trusted hops means the connection's address rather than the header's last entry.
         let edge = ["use_remote_address", "useRemoteAddress"]
             .iter()
             .any(|key| manager.get(*key) == Some(&Json::Bool(true)));

@@ -1,7 +1,7 @@
 //! Routing to named ports.
 //!
 //! The port name is part of the SNI, `PORT._port.SERVICE…`, so a gateway that does not know the port rejects the connection. Callers and
-//! gateways select only sidecars that list the port, so such connections never reach a sidecar that ignores the SNI.
+//! gateways select only sidecars that list the port. An older sidecar, which ignores the SNI, therefore never gets such a connection.
 
 use crate::{
     clusters::Clusters,
@@ -111,7 +111,7 @@ impl Clusters<'_> {
     }
 }
 
-/// Retargets a chain that resolves directly to its service at a named port.
+/// Points a discovery chain at a named port. The chain must have no router or splitter.
 fn to_port(mut chain: Chain, port: &str) -> Result<Chain, String> {
     let unreachable = || format!("the port {port:?} has no valid TLS server name");
     let Some(Node::Resolver(resolver)) = chain.nodes.get_mut(&chain.start) else { return Err(unreachable()) };
@@ -140,7 +140,7 @@ fn by_dialed_number(sidecars: &[CheckServiceNode]) -> BTreeMap<i64, Str> {
             let tagged =
                 row.service.tagged_addresses.as_ref().and_then(|all| all.get(tag.as_str())).map(|a| a.port);
             let tagged = tagged.filter(|number| (1..=65535).contains(number));
-            // On a conflict between instances or ports, prefer an explicitly registered number, and then the default port.
+            // If several ports claim the same number, prefer one that registered the number explicitly, and then the default port.
             let rank = (tagged.is_none(), !port.default, name);
             let best = out.entry(tagged.unwrap_or(port.port)).or_insert_with(|| rank.clone());
             *best = rank.min(best.clone());

@@ -1,4 +1,4 @@
-//! Maps the public listener's additional connections (named ports and redirected traffic) to application ports.
+//! Maps inbound connections for named ports, and those redirected by a transparent proxy, to application ports.
 
 use super::named_ports::server_name;
 use service_config::View;
@@ -80,7 +80,7 @@ impl Ports {
         out.redirected.extend(secured.map(|port| (*port, Admission::MutualTls)));
         let admission = |guarded| if guarded { Admission::Plaintext } else { Admission::Open };
         out.redirected.extend(plaintext.into_iter().map(|(port, guarded)| (port, admission(guarded))));
-        // A chain for the public listener's own port would capture mesh connections.
+        // Ignore settings for the public listener's own port, because a filter chain for that port would capture all mesh connections.
         if let Some(port) = number(context.listener)
             && out.redirected.remove(&port).is_some()
         {

@@ -18,8 +18,8 @@ use serde_json::Value as Json;
 pub(crate) struct TracingHatches {
     /// The parsed `envoy_listener_tracing_json` escape hatch.
     settings: Option<Json>,
-    /// The tracing provider, from the plan or from `envoy_tracing_json`. For `envoy_tracing_json`, the value that the proxy reports is
-    /// used. Its collector must be a bootstrap cluster, so Envoy would reject a value that was configured after startup.
+    /// The tracing provider, from central configuration or from `envoy_tracing_json`. The latter is taken as the proxy reported it at
+    /// startup. Envoy would reject a newer value, whose collector cluster is not in its bootstrap.
     provider: Option<Json>,
 }
 

@@ -20,7 +20,7 @@ pub(super) fn has_cluster_ip(answer: &QueryResult) -> bool {
     matches!(answer, QueryResult::Chain(parts) if parts.addresses.as_ref().is_some_and(|a| !a.manual.is_empty()))
 }
 
-/// Returns a namespace's allowed services. Besides catalog services, this includes service-routers that have a cluster IP.
+/// Returns the services in a namespace that `is_allowed` accepts. This includes service-routers with a cluster IP but no instances.
 pub(super) fn services_of(
     inputs: &Inputs<'_>,
     owner: &Tenancy,

@@ -41,8 +41,8 @@ impl Counterparts {
         ipv4.into_iter().flat_map(all).map(|(_, ipv6)| IpAddr::V6(*ipv6))
     }
 
-    /// Makes each chain also match the IPv6 counterparts of its addresses. Any service can register an IPv4/IPv6 pair, so pairs are not
-    /// trusted: an ambiguous address is blocked, and an address that a chain already matches is not reassigned.
+    /// Makes each filter chain also match the IPv6 counterparts of its addresses. The pairs are untrusted, because any service can register
+    /// one. An ambiguous IPv6 address is therefore blocked, and an address that a chain already matches is not reassigned.
     pub(super) fn extend(&self, chains: &mut Vec<Chain>) {
         if self.0.is_empty() {
             return;

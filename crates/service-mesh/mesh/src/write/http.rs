@@ -110,7 +110,7 @@ pub(crate) fn rbac_filter(name: &str, settings: Json) -> Json {
 pub(crate) fn http_filter(plan: &Filter) -> Vec<Json> {
     vec![match plan {
         Filter::Jwt(plan) => return jwt::filters(plan),
-        // For Envoy, the ext-authz extension inserts the real filter, so this is only a deny-all placeholder.
+        // This is a deny-all placeholder. For Envoy, the ext-authz extension inserts the real filter itself.
         Filter::Authorize(_) => rbac_filter("envoy.filters.http.ext_authz", json!({ "rules": {} })),
         Filter::Cors => filter(CORS, "http.cors.v3.Cors", json!({})),
         Filter::RouteFault => fault_filter(FAULT, None),
@@ -151,7 +151,7 @@ fn deny_ambiguous(host: bool) -> Json {
     rbac_filter("praetor.dot_segments", json!({ "rules": { "action": "DENY", "policies": policies } }))
 }
 
-/// Copies the caller's identity from [`XFCC`] to dynamic metadata. Its regular expressions nearly double Envoy's CPU time.
+/// Builds a filter that copies the caller's identity from [`XFCC`] to dynamic metadata. Its regexes nearly double Envoy's CPU time.
 fn caller_to_metadata() -> Json {
     const REGEX: &str = ".*URI=spiffe://([^/]+.[^/]+)(?:/ap/([^/]+))?/ns/([^/]+)/dc/([^/]+)/svc/([^/;,]+).*";
     let keys = ["trust-domain", "partition", "namespace", "datacenter", "service"];

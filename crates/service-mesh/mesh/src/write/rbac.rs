@@ -65,7 +65,7 @@ impl Writer {
     pub(crate) fn rules(self, access: &Access) -> Json {
         let (default, mut policies) = (access.default, Policies::default());
         let (mut layer4, mut unidentified) = (Vec::new(), None);
-        // Group the callers whose decision depends only on their entry's JWT requirement.
+        // Collects the callers that have no permissions, grouped by their entry's JWT requirement.
         let mut by_token = BTreeMap::new();
         for (place, (rule, mut callers)) in access.rules.iter().zip(effective(access)).enumerate() {
             let (token, permissions) = match &rule.decision {
@@ -89,7 +89,7 @@ impl Writer {
                 }
             }
             let mut requests = self.permissions(permissions, default);
-            // Only RBAC principals can match the caller's address, so with an address condition, move all conditions into the principal.
+            // If a permission has an address condition, move all conditions into the principal, because only principals match on addresses.
             if permissions.iter().any(|p| has_address(&p.when)) {
                 callers =
                     Condition::all([callers, std::mem::replace(&mut requests, Condition::Constant(true))]);
@@ -157,8 +157,8 @@ fn range(network: &IpNet) -> Json {
     json!({ "address_prefix": network.addr().to_string(), "prefix_len": network.prefix_len() })
 }
 
-/// Matches clients in a network. A dual-stack proxy writes IPv4-mapped addresses into `X-Forwarded-For`, which Envoy parses as IPv6.
-/// Such addresses must match IPv4 networks only.
+/// Matches clients in `network`. An IPv4-mapped address matches only IPv4 networks, although Envoy parses it as IPv6. Dual-stack proxies
+/// write such addresses into `X-Forwarded-For`.
 fn client_address(network: IpNet) -> Condition {
     let within = |network: IpNet| Condition::matcher(json!({ "remote_ip": range(&network) }));
     let mapped = |v4: Ipv4Net| IpNet::new_assert(v4.addr().to_ipv6_mapped().into(), v4.prefix_len() + 96);
@@ -215,8 +215,8 @@ fn authenticated(id: &str) -> Condition {
     Condition::matcher(json!({ "authenticated": { "principal_name": { "safe_regex": { "regex": regex } } } }))
 }
 
-/// Matches an [`XFCC`] header whose first element a mesh gateway wrote for a certificate with the single URI `id`. `rest` matches the
-/// remainder of the header.
+/// Matches an [`XFCC`] header whose first element is in a mesh gateway's format and has a single URI. `id` is the regex for that URI, and
+/// `rest` is the regex for the remainder of the header.
 pub(crate) fn forwarded_for(id: &str, rest: &str) -> Json {
     let regex = format!("^By=[^;,]+;Hash=[0-9a-f]+;URI={id}{rest}$");
     json!({ "header": { "name": XFCC, "string_match": { "safe_regex": { "regex": regex } } } })
@@ -238,7 +238,7 @@ pub(super) fn string_match(text: &Text) -> Json {
     some(json!({ how: text.as_str(), "ignore_case": ignore_case.then_some(true) }))
 }
 
-/// Returns a prefix of all paths that a condition can match. An exact path is terminated with NUL, which no request contains.
+/// Returns a prefix shared by all paths that `condition` can match. An exact path gets a trailing NUL, so that it prefixes no other path.
 fn scope(condition: &access::Condition) -> Option<String> {
     match condition {
         access::Condition::All(all) => all.iter().find_map(scope),

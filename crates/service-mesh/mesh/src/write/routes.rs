@@ -295,7 +295,7 @@ fn rate_limit(plan: RateLimit) -> Json {
         let identity = typed("envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput", json!({}));
         out["rate_limits"] =
             json!([{ "actions": [{ "extension": { "name": CALLER, "typed_config": identity } }] }]);
-        // A descriptor without a value creates a bucket per value. Callers without an identity share the default bucket.
+        // Leaving out the descriptor's value makes Envoy create a bucket per caller. Callers without an identity share the default bucket.
         out["descriptors"] = json!([{ "entries": [{ "key": CALLER }], "token_bucket": bucket }]);
         out["always_consume_default_token_bucket"] = false.into();
         out["max_dynamic_descriptors"] = RateLimit::CALLERS_MAX.into();

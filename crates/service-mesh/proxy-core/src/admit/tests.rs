@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 const HOST: (&str, &str) = ("host", "a");
 
-/// Admits a request on a mesh connection, whose element of `x-forwarded-client-cert` is `own`.
+/// Admits a request on a mesh connection. The connection's `x-forwarded-client-cert` element is the literal text `own`.
 fn admit_in_mesh(http: Value, edge: bool, headers: &[(&str, &str)]) -> HeaderMap {
     let (http, connection, own) = (plan(http), mesh_connection("web"), HeaderValue::from_static("own"));
     let arrival = Arrival { http: &http, connection: &connection, edge, certificate: Some(&own) };

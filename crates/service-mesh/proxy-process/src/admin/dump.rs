@@ -1,4 +1,4 @@
-//! `/config_dump`: the active plans with key material removed. Each still decodes as a [`Resource`]. Pure.
+//! Renders `/config_dump`: the active plans with key material removed. Each still decodes as a [`Resource`]. Does no I/O.
 
 use crate::plans::State;
 use proxy_plan::Resource;

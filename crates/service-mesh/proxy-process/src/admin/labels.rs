@@ -1,4 +1,4 @@
-//! The metric labels that Envoy extracts from cluster and listener names using the tags in `mesh::bootstrap`. Pure.
+//! Computes the metric labels that Envoy would extract from cluster and listener names with the tags in `mesh::bootstrap`.
 //!
 //! The values match Envoy's even in ambiguous cases, so that queries can aggregate over both kinds of proxy.
 

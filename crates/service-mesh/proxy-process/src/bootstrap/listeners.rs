@@ -1,5 +1,5 @@
-//! Converts the bootstrap's metrics and readiness listeners to plans. The plans keep Envoy's resource names, which the plan store reserves
-//! so that the agent cannot replace them.
+//! Converts the bootstrap's metrics and readiness listeners to the built-in proxy's format. They keep their Envoy resource names. Those
+//! names are reserved, so that the agent cannot replace these listeners.
 
 use super::{BootstrapError, endpoint, named, trusted};
 use crate::json::{address, at, first, list, text};

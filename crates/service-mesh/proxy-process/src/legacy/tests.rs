@@ -27,7 +27,7 @@ fn rbac_rules_keep_their_decisions() {
             callers.push(format!("spiffe://{prefix}/ns/{namespace}/dc/dc1/svc/{name}"));
         }
     }
-    // Each bit of `listed` adds a principal for one set, excluding the earlier sets.
+    // Try every subset of the regexes. Each bit of `listed` adds a principal that matches one regex and none of the earlier ones.
     for listed in 0..1 << regexes.len() {
         let is_listed = |position: usize| listed >> position & 1 == 1;
         let own = |position: usize| {

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 const WAIT: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = WAIT.saturating_add(Duration::from_secs(20));
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// How long a fail-fast proxy waits for its registration, which may be created concurrently.
+/// How long a proxy with `Startup::FailFast` waits for its registration, which may be created while the proxy starts.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]

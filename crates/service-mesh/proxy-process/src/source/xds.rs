@@ -17,7 +17,7 @@ use types::SecretToken;
 
 const METHOD: &str =
     "local_agent/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
-/// Used to detect older agents: only an agent without plan support responds to this type.
+/// The xDS type of Envoy clusters, requested to detect an older agent. An older agent responds to it, and a current agent ignores it.
 const ENVOY_CLUSTER: &str = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
 /// The name of the xDS resource in which the agent lists what it omitted from the proxy's configuration.
 const REPORT: &str = "report/refused";
@@ -25,8 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(20) };
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// How often to check whether a NACK still applies, since a listener may bind later. Also how often the token file is reread before the
-/// first response.
+/// How often to check whether a NACKed listener has been bound since, and to reread the token file while awaiting the first response.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum response size. It is large because the first response contains all plans.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -75,8 +74,8 @@ pub(super) async fn follow(plans: &Plans, source: &XdsSource, agent: Option<&Age
     }
 }
 
-/// Runs one stream. Returns `Ok` if the stream must be reopened, either to use a new token or to retract a NACK. xDS cannot ACK a response
-/// that was already NACKed.
+/// Runs one xDS stream. Returns `Ok` if the stream must be reopened, to use a new token or to retract a NACK. A new stream is the only way
+/// to retract one, because xDS cannot ACK a response that was already NACKed.
 async fn stream(
     plans: &Plans,
     source: &XdsSource,
@@ -93,7 +92,7 @@ async fn stream(
         let received = tokio::select! {
             received = responses.next(RESPONSE_BYTES_MAX) => received?,
             () = recovered(plans), if is_nacked => return Ok(()),
-            // Reconnect if the token changes: for a token that cannot read the proxy, the agent sends neither plans nor an error.
+            // Reconnect if the token changes. The agent stays silent if the old token cannot read the proxy, so no error would arrive.
             () = token_changed(&token, current_token), if is_first => return Ok(()),
         };
         let bytes = received.ok_or_else(|| End::Transport("the agent ended the stream".to_owned()))?;
@@ -170,8 +169,8 @@ fn node(source: &XdsSource) -> Node {
     Node { id: source.id.clone(), metadata: Some(Struct { fields }), ..Node::default() }
 }
 
-/// Applies a response. A stream's first response always includes the report and any rejected plans that still exist, because the proxy
-/// omits them from `initial_resource_versions`.
+/// Applies a response. The first response of a stream replaces the stored report and list of rejected resources. The agent resends both,
+/// because the proxy omits them from `initial_resource_versions`.
 async fn apply(plans: &Plans, response: &DeltaDiscoveryResponse, is_first: bool) -> Result<(), RunError> {
     let encoded = response.resources.iter().map(|resource| Encoded {
         key: &resource.name,

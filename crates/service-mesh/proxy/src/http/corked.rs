@@ -22,7 +22,7 @@ const BATCH_BYTES: usize = 48 << 10;
 /// Frames of at least this size are written directly instead of being copied into a batch.
 const DIRECT_BYTES: usize = 32 << 10;
 
-/// The task yields after reading this much, because h2 decodes all available input before any stream runs.
+/// The connection's task yields after reading this many bytes. Otherwise h2 would decode all available input before any stream runs.
 const TURN_BYTES: usize = 128 << 10;
 
 /// Scans a client's frames.
@@ -76,7 +76,8 @@ impl AsyncRead for Corked {
         if let Poll::Ready(Err(_)) = self.poll_send(cx) {
             (self.batch, self.is_dirty, self.is_scheduled) = (BytesMut::new(), false, false);
         }
-        // h2 reads only after decoding all complete frames, so it has now processed every request scanned so far.
+        // Publish the request count now. h2 reads only after decoding all complete frames, so it has processed every request scanned so
+        // far.
         if let Some(Inspector { frames, decoded }) = &self.inspector {
             decoded.store(frames.requests(), Relaxed);
         }

@@ -48,7 +48,7 @@ impl Timeout {
 pub(super) struct Exchange {
     pub(super) peer: Arc<Peer>,
     pub(super) chain: Option<Chain>,
-    /// The filter chain's named route table, from the same snapshot as the chain.
+    /// The route table that the filter chain refers to by name. It comes from the same configuration snapshot as the chain.
     pub(super) table: Option<Arc<Table>>,
     pub(super) start: Duration,
     is_observed: bool,
@@ -69,7 +69,7 @@ pub(super) struct State {
     /// Request and response details, kept only if an access log or span needs them.
     pub(super) details: Option<Box<Details>>,
     pub(super) reserved: [Option<Reserved>; 2],
-    /// The snapshot that the route came from, held until the request is forwarded.
+    /// The configuration snapshot in which the route was found. It is held until the request is forwarded.
     pub(super) snapshot: Option<Arc<Snapshot>>,
     recording: Weak<Mutex<Recording>>,
 }
@@ -201,7 +201,7 @@ impl Exchange {
         recording.iter().for_each(|recording| recording.lock().abandon());
     }
 
-    /// Returns the next deadline and its kind. While the request is incomplete, this is a lower bound.
+    /// Returns the earliest deadline and its kind. It may move later while the request is still being received.
     fn deadline(&self, now: Duration, per_try: Option<(Duration, Duration)>) -> (Duration, Timeout) {
         let state = self.state.lock();
         let received = state.received.unwrap_or(now);

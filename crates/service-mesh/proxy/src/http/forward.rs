@@ -53,7 +53,7 @@ pub(super) async fn forward(
     body: Source,
 ) -> Result<UpstreamResponse, Reply> {
     let (shared, Forwarded { plan, cluster, hash, mut rng }) = (exchange.shared(), to);
-    // Fall back to the route's snapshot, because a later update may have removed its cluster.
+    // Fall back to the configuration snapshot in which the route was found, because a later update may have removed the cluster.
     let snapshot = exchange.state.lock().snapshot.take();
     let Some(cluster) = cluster.and_then(|name| shared.cluster(name, snapshot.as_deref())) else {
         let status = if plan.missing_cluster_is_500 {
@@ -166,8 +166,8 @@ async fn back_off(exchange: &Exchange, policy: &Retry, call: &mut Call<'_>, retr
     }
 }
 
-/// Samples the mirrors, and returns a callback that sends them the request once its body is complete. The mirror clusters' circuit
-/// breakers bound the spawned tasks.
+/// Picks the mirrors for this request, and returns a callback that sends it to them once its body is complete. The mirror clusters' circuit
+/// breakers bound the number of spawned tasks.
 fn mirrors(
     shared: &Arc<Shared>,
     plan: &Forward,

@@ -36,8 +36,8 @@ use std::{
 };
 use tokio::time::{Sleep, sleep};
 
-/// A connection that is reused within this time is busy, and is parked only after idling this long. Any other connection is parked after
-/// each response.
+/// A connection that is reused within this time counts as busy. A busy connection is parked (hyper's state is dropped) after idling this
+/// long, and any other connection after each response.
 const BUSY: Duration = Duration::from_millis(500);
 /// The 408 response, written directly because hyper cannot respond to an incomplete request head.
 const HEAD_TIMED_OUT: &[u8] =
@@ -178,7 +178,8 @@ impl Session<'_> {
         let exchange = Exchange::new(self.peer.clone(), !request.body().is_end_stream());
         self.peer.activity.lock().current = Arc::downgrade(&exchange);
         async move {
-            // The plans no longer serve this connection. Close it without a response, so that the client reconnects.
+            // Without a filter chain, the current configuration does not serve this connection. Close it silently, so that the client
+            // reconnects.
             exchange.chain.as_ref().ok_or(io::Error::from(io::ErrorKind::ConnectionAborted))?;
             let mut response = request::handle(&exchange, request.map(Source::Http1)).await;
             let ends_by_closing = is_http10

@@ -35,8 +35,8 @@ struct Windows {
     small_frames: usize,
 }
 
-/// Windows for mesh clients. A downstream proxy multiplexes many clients, so stalled streams must not exhaust the connection window.
-/// Circuit breakers bound the number of such streams.
+/// Flow control windows for mesh clients. A downstream proxy multiplexes many clients, so stalled streams must not exhaust the connection
+/// window. Circuit breakers bound the number of such streams.
 const MESH: Windows =
     Windows { stream: STREAM_WINDOW, connection: STREAMS_MAX * STREAM_WINDOW, small_frames: 64 << 20 };
 const EDGE: Windows = Windows { stream: 256 << 10, connection: 4 << 20, small_frames: 4 << 20 };
@@ -70,7 +70,7 @@ pub(super) async fn serve(
     mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) {
     let limit = peer.edge.map_or(STREAMS_MAX, |edge| edge.streams.unwrap_or(u32::MAX >> 1));
-    // Always assume unsent data, and leave it to h2 to close the connection once everything is sent after a GOAWAY.
+    // Disable the short idle timeout of a drain, because data may still be unsent. After a GOAWAY, h2 closes the connection itself.
     peer.is_blocked.store(true, Relaxed);
     let decoded = Arc::<AtomicU64>::default();
     let frames = Frames::new(matches!(stream.socket().io, Io::Unix(_)));

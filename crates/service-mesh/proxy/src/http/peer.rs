@@ -26,7 +26,7 @@ use std::{
 use tokio::{sync::watch, time::Sleep};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Idle timeout while draining. An active client sends another request within this time, and is told in the response to close.
+/// Idle timeout while draining. An active client sends another request within this time, and the response tells it to close.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for receiving a request head at a sidecar.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,7 +68,7 @@ pub(super) struct Activity {
 impl Peer {
     pub(super) fn new(client: Client, chain: Chain, stats: Arc<HttpStats>) -> Self {
         let (now, plan) = (client.shared.common.now(), &chain.listener.plan);
-        // Only gateways start the head timeout on accept, since an application may connect long before its first request.
+        // Start the header timeout on accept only at gateways. A sidecar's application may connect long before its first request.
         let head_since = plan.edge.map(|_| now);
         Self {
             stats,
@@ -94,7 +94,7 @@ impl Peer {
         SmallRng::from_rng(&mut *self.rng.lock())
     }
 
-    /// Returns the filter chain for the next request, or `None` if the plans no longer serve this connection.
+    /// Returns the filter chain for the next request, or `None` if the current configuration no longer serves this connection.
     pub(super) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
         let mut known = self.chain.lock();
         if known.0 != snapshot.generation {
@@ -123,7 +123,7 @@ impl Peer {
         self.closing_since.get().is_some()
     }
 
-    /// Resolves when the client should reconnect: on a drain, or when the plans no longer serve this connection.
+    /// Resolves when the client should reconnect: on a drain, or when the configuration no longer serves this connection.
     pub(super) async fn closing(&self, changes: &mut watch::Receiver<Vec<Drain>>) {
         loop {
             let is_drained = changes.borrow_and_update().iter().any(|how| how.covers(self.client.role));

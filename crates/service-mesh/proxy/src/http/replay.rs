@@ -15,7 +15,7 @@ use std::{
 
 /// Largest request body that the built-in proxy retries or mirrors.
 pub(super) const REPLAY_BYTES_MAX: usize = 1 << 20;
-/// Recording limit on routes without retries or mirrors, for resending a request that the upstream refused without processing.
+/// How much of a body is buffered on routes without retries or mirrors, to resend a request that the upstream refused unprocessed.
 pub(super) const RESEND_BYTES: usize = 64 << 10;
 /// The overhead charged per recorded chunk, which bounds the number of tiny chunks.
 const CHUNK_OVERHEAD: usize = 64;
@@ -25,7 +25,7 @@ pub(super) type OnEnd = Box<dyn FnOnce(Bytes, Option<Reserved>) + Send>;
 
 /// The request that a body belongs to.
 pub(super) trait Owner: Send + Sync {
-    /// Gives the request a handle for abandoning the body. Returns the recording's budget reservation.
+    /// Links the request to its buffered body, so that the request can abandon the body. Returns the buffer's memory reservation.
     fn adopt(&self, recording: Weak<Mutex<Recording>>) -> Reserved;
     fn arrived(&self, bytes: usize, is_last: bool);
     /// Returns the trailers that may be forwarded.
@@ -40,7 +40,7 @@ pub(crate) struct Recording {
     reserved: Reserved,
     /// How many more body bytes may be buffered for retries and mirrors.
     room: usize,
-    /// Bytes remaining according to `Content-Length`. An HTTP/1 upstream stops polling when this reaches 0, without awaiting end-of-body.
+    /// Bytes remaining according to `Content-Length`. At 0 the body counts as ended, because an HTTP/1 upstream stops polling it then.
     promised: Option<u64>,
     /// Whether a chunk was forwarded without being recorded.
     has_gap: bool,
@@ -98,7 +98,7 @@ impl Replayable {
         !recording.has_gap && !recording.is_broken
     }
 
-    /// Invalidates the current reader, so that nothing more is read from the client. Returns [`Self::is_complete_so_far`].
+    /// Returns whether the body can be replayed. If so, invalidates the current reader, so that nothing more is read from the client.
     pub(super) fn rewind(&self) -> bool {
         let Self::Streamed(recording) = self else { return true };
         let mut recording = recording.lock();

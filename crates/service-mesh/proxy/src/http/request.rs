@@ -32,7 +32,7 @@ pub(super) async fn handle(exchange: &Arc<Exchange>, request: Request<Source>) -
         Err(reply) => local(exchange, reply, None),
         Ok((chain, mut request)) => route(exchange, chain, &mut request, body, upgrade, rng).await,
     };
-    // Reset the upstream's HTTP version. hyper adapts the response to the client's version.
+    // Discard the upstream's HTTP version. hyper adapts an HTTP/1.1 response to the client's version.
     (head.version, head.extensions) = (Version::HTTP_11, Default::default());
     exchange.respond(head.status, &head.headers);
     Response::from_parts(head, ResponseBody::new(content, exchange.clone()))

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// The transport that hyper reads from.
 pub(super) type Transport = http_heads::Heads<Watched>;
 
-/// Records when a request head starts, and charges a large head to the budget as it arrives.
+/// A client stream that records when a request's headers start to arrive, and charges large headers to the memory budget.
 pub(super) struct Watched {
     pub(super) stream: Stream,
     peer: Arc<Peer>,

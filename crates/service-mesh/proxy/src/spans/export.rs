@@ -11,8 +11,7 @@ use tokio::time::timeout;
 const BATCH_DELAY: Duration = Duration::from_millis(250);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the current collector of `cluster`. The cluster name is stable across collector changes, so a batch's copy may be
-/// outdated.
+/// Returns the trace collector that `cluster` currently points to. It may have changed since a batch of spans was buffered.
 fn current_collector(shared: &Shared, cluster: &str) -> Option<Collector> {
     let snapshot = shared.snapshot.load_full();
     let chains = snapshot.listeners.values().flat_map(|listener| listener.plan.all_chains());

@@ -24,8 +24,7 @@ pub(crate) struct Secrets {
     named: Mutex<BTreeMap<Str, SecretValue>>,
     /// The last contents of each referenced file.
     files: Mutex<BTreeMap<Str, Result<Str, String>>>,
-    /// The last valid certificate of each secret or file. It stays in use while a certificate and its key are replaced
-    /// non-atomically.
+    /// The last valid certificate of each secret or file. It bridges the gap while a certificate and its key are replaced one at a time.
     usable: Mutex<HashMap<Str, Arc<CertifiedKey>>>,
     generation: AtomicU64,
     environment: Arc<Environment>,

@@ -25,7 +25,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-/// Maximum endpoints to try per cluster on connection failures. Nothing was sent, so these attempts do not use up the route's retries.
+/// Maximum endpoints to try per cluster if connecting fails. These attempts do not count as route retries, because nothing was sent.
 const CONNECT_ATTEMPTS: usize = 3;
 /// Maximum resends of a request that no upstream has processed.
 const RESENDS: usize = 3;

@@ -82,7 +82,8 @@ pub(super) struct Members {
 impl Cluster {
     pub(crate) fn new(common: &Arc<Common>, plan: Box<plan::Cluster>, previous: Option<&Self>) -> Arc<Self> {
         let kind = |plan: &plan::Cluster| std::mem::discriminant(&plan.discovery);
-        // The agent reports a DNS cluster as `Catalog` while its endpoints are loading, so keep the resolved addresses meanwhile.
+        // Keep a DNS cluster's resolved addresses if it turns into a `Catalog` cluster. The agent sends that type while endpoints are
+        // loading.
         let awaits_names = |old: &Self| old.resolved.is_some() && plan.discovery == Discovery::Catalog;
         let alike = previous.filter(|old| kind(&old.plan) == kind(&plan) || awaits_names(old));
         let is_resolved = alike.and_then(|old| old.resolved.as_ref()).is_some_and(|done| done.initialized());
@@ -180,8 +181,8 @@ impl Cluster {
         self.plan.breakers.unwrap_or_default()
     }
 
-    /// Whether the cluster is a plain passthrough to its own endpoints. This excludes internal clusters such as the trace
-    /// collector's, whose names have no dot.
+    /// Whether a client may select this cluster by SNI. The cluster must have its own endpoints and originate no TLS. Internal clusters,
+    /// such as the trace collector's, are excluded because their names have no dot.
     pub(crate) fn passes_through(&self) -> bool {
         self.plan.name.contains('.')
             && self.plan.tls.is_none()
@@ -237,8 +238,7 @@ impl Cluster {
         }
     }
 
-    /// Counts a failed connection attempt towards outlier detection, although its requests were cancelled. Clients often give up before the
-    /// connect timeout.
+    /// Reports a connect failure to outlier detection after its requests were cancelled. Clients often give up before the connect timeout.
     pub(super) fn observe_abandoned(&self, common: &Common, host: &Host, failure: &Failure) {
         if matches!(failure, Failure::Connect(_)) {
             self.observe(common, host, Observation::ConnectFailure, &mut common.rng());

@@ -93,7 +93,7 @@ impl Http1 {
     }
 }
 
-/// The unsent part of a request line whose target hyper cannot represent. The masked and original forms have the same length.
+/// The unsent part of a request line whose target hyper cannot represent. hyper writes a stand-in of the same length, which this replaces.
 #[derive(Default)]
 struct RequestLine {
     masked: Bytes,

@@ -52,15 +52,15 @@ pub(super) struct Http2 {
     settled: Arc<SetOnce<()>>,
     pub(super) streams: Gauge,
     responses: AtomicU64,
-    /// `responses + 1` as of the last ping that a cancelled request triggered, or 0 if there was no such ping.
+    /// Limits the pings that cancelled requests trigger. It holds `responses + 1` as of the last such ping, or 0 if there was none.
     ping_requested_at: AtomicU64,
     closed: AtomicBool,
     /// Wakes the task that sends pings.
     ping_requested: Arc<Notify>,
 }
 
-/// Triggers a ping if a request is cancelled before its response. Clients with short deadlines cancel before any proxy timeout could
-/// detect a dead peer.
+/// A guard that triggers a ping if a request is cancelled before its response. This detects a dead upstream even when clients cancel before
+/// any proxy timeout fires.
 struct Awaited<'a> {
     connection: &'a Http2,
     responses: u64,
@@ -103,7 +103,7 @@ impl Http2 {
         self.settled.initialized()
     }
 
-    /// Waits for the peer's stream limit. If the reservations exceed it, releases the caller's reservation and returns false.
+    /// Waits for the upstream's stream limit, then confirms the caller's reserved stream. Returns false if the stream exceeds the limit.
     pub(super) async fn keep_stream(&self) -> bool {
         self.settled.wait().await;
         self.streams.lower();
@@ -244,7 +244,7 @@ async fn run(
     };
     let watch = async {
         unanswered(pings, &ping_requested).await;
-        // Only stop new requests: a busy server may still complete open streams, and TCP detects a dead host.
+        // After a ping timeout, take no new requests but keep the connection. A busy server may still finish, and TCP detects a dead host.
         retire();
         std::future::pending::<()>().await;
     };

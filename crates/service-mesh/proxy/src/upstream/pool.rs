@@ -6,8 +6,8 @@ use proxy_plan::{Discovery, defaults};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
-/// Idle timeout of connections to the application. Common servers close idle connections after 2 s or more, which could race with a
-/// request.
+/// Idle timeout of connections to the application. It is below the 2 s or more that common servers use, so that their close cannot race
+/// with a request.
 const APPLICATION_IDLE: Duration = Duration::from_secs(1);
 /// Default idle timeout of upstream connections, except HTTP/1 to the application. It is shorter than the remote proxy's timeout.
 const IDLE: Duration = Duration::from_secs(300);
@@ -114,7 +114,7 @@ impl Lease {
         let link = {
             let mut pool = host.pool.lock();
             if fresh {
-                // A pooled connection turned out to be closed. Discard the rest, which have been idle even longer.
+                // The caller found a pooled connection closed. Discard the remaining idle connections, which have been idle even longer.
                 pool.idle.clear();
             }
             pool.take(cluster, common, http2, common.now())

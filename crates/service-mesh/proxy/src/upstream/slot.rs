@@ -4,7 +4,7 @@ use crate::stats::{ClusterStats, Counter, Gauge};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// Endpoint state shared with its connections. It excludes the pool, so that removing the endpoint closes the pooled connections.
+/// The per-endpoint counters that connections share. The pool is kept elsewhere, so that removing an endpoint closes its connections.
 #[derive(Default)]
 pub(super) struct Load {
     pub(super) connections: Gauge,

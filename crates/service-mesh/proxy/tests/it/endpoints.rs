@@ -66,7 +66,7 @@ async fn a_failover_target_comes_before_an_ejected_endpoint() {
     ]))
     .await;
     let target = rig.listen("target");
-    // The fourth failure ejects the first endpoint. By then the second endpoint has failed once.
+    // Connect three times with one endpoint, then twice with two. The first endpoint is ejected at its fourth failure.
     for count in [1, 1, 1, 2, 2] {
         rig.apply(with(&endpoints[..count])).await;
         let _client = rig.connect("in").await;

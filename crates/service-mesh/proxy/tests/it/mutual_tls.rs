@@ -121,7 +121,7 @@ async fn each_ca_vouches_only_for_its_own_trust_domain() {
     for (ca, ca_domain) in DOMAINS.into_iter().enumerate() {
         for domain in DOMAINS {
             for chain in ["local", "west", "north", "broken"] {
-                // The local CA is trusted for any identity that it signs, as it is without peers.
+                // A peer's CA is trusted only for its own trust domain. The local CA is trusted for any identity that it signs.
                 let expected = chain == ca_domain && (domain == ca_domain || ca_domain == "local");
                 let admitted =
                     pair.call(ca, &[id(domain, "web")], &format!("db.{chain}.external"), DB).await.is_some();
@@ -132,7 +132,7 @@ async fn each_ca_vouches_only_for_its_own_trust_domain() {
     for (uris, trust, expected) in [
         (vec![id("west", "cron")], DB, true),
         (vec![id("west", "web"), id("local", "web")], DB, false),
-        // The server is rejected if verified against the client's own CA, or against the right CA but as another service.
+        // The client rejects the server if it trusts only its own CA, or if it expects another service.
         (vec![id("west", "web")], ("west", "db"), false),
         (vec![id("west", "web")], ("local", "other"), false),
     ] {

@@ -49,7 +49,7 @@ pub fn compile(view: &View<'_>, request: &Request<'_>) -> Result<Chain, InvalidC
     Compiler::new(view, request).compile().map_err(InvalidChain)
 }
 
-/// Looks up every entry that [`compile`] depends on, without expanding nested splitters.
+/// Looks up every entry that [`compile`] depends on, so that `view` can record the dependencies. Nested splitters are not expanded.
 pub fn trace(view: &View<'_>, service: &str) {
     let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
     // Errors can be ignored here: `compile` fails on an invalid chain too, after the same lookups.

@@ -73,7 +73,8 @@ impl Guard<'_> {
         self.has_tokens || self.has_access
     }
 
-    /// The route configuration's name. It encodes the access filters, so a draining listener gets no routes that need other filters.
+    /// Returns the route configuration's name. The name changes with the set of access filters, so that a draining listener never receives
+    /// routes that rely on filters it lacks.
     pub(super) fn route_name(&self) -> String {
         let [jwt, access] = [(self.has_tokens, "-jwt"), (self.has_access, "-access")]
             .map(|(has, suffix)| if has { suffix } else { "" });
@@ -96,7 +97,7 @@ impl Guard<'_> {
         (!self.listener.access.is_empty()).then(|| Box::new(self.rules(&self.listener.access, None)))
     }
 
-    /// Applies a rule's access requirements to a route, and skips JWT verification if no rule depends on it.
+    /// Applies a rule's access requirements to its route. The route skips JWT verification if nothing requires a token there.
     pub(super) fn protect(&self, route: &mut Route, required: &Required<'_>) {
         route.access = match (required.access, &required.jwt) {
             ([], None) => None,

@@ -71,7 +71,7 @@ fn without_catch_all(mut chain: Chain) -> Chain {
     chain
 }
 
-/// Reduces a chain to the resolver of one cluster. Routers and splitters do not apply to calls made by a filter.
+/// Reduces a discovery chain to the resolver of `cluster`, because routers and splitters do not apply to calls that a filter makes.
 fn only_cluster(mut chain: Chain, cluster: &str) -> Result<Chain, String> {
     let is_wanted =
         |node: &Node| matches!(node, Node::Resolver(r) if clusters::name(&chain, &r.target) == cluster);

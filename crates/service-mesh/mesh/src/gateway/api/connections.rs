@@ -54,7 +54,7 @@ impl Gateway<'_> {
         port.merged.iter().any(|listener| listener.tls.passthrough) || names.any(|(name, _)| !name.is_empty())
     }
 
-    /// Builds a filter chain per server name. A name that cannot be served is closed instead of falling through to a broader route.
+    /// Builds a filter chain per SNI. An SNI that cannot be served gets a rejecting chain, so that it does not match a broader route.
     pub(super) fn chains_by_server_name(
         &self,
         out: &mut Resources,

@@ -30,7 +30,7 @@ impl Gateway<'_> {
             return UNRESOLVED.to_owned();
         }
         let (kind, namespace) = (route.kind(), route.tenancy.namespace());
-        // TLS clusters have distinct names, because after a NACK Envoy keeps the previous cluster, which might be plaintext.
+        // Put the TLS mode in the cluster's name. After a NACK Envoy keeps the old cluster of the same name, which must not be plaintext.
         let scheme = if service.tls.is_some() { "external-tls" } else { "external" };
         let name = format!("{scheme}~{}~{kind}~{namespace}~{}", service.name, route.name);
         if out.has_cluster(&name) {

@@ -21,8 +21,8 @@ impl Port<'_> {
 }
 
 impl Gateway<'_> {
-    /// Builds a filter chain per hostname. `table` has the routes of the whole port; `handler` registers a table and returns its
-    /// handler.
+    /// Builds a filter chain per hostname. `table` holds the routes of the whole port. `handler` adds a route table to the resources and
+    /// returns the HTTP handler that uses it.
     pub(super) fn chains_by_hostname(
         &self,
         out: &mut Resources,
@@ -46,7 +46,7 @@ impl Gateway<'_> {
             };
             let listeners = port.merged.iter().copied().filter(|l| l.hostname.eq_ignore_ascii_case(hostname));
             let certificates = self.add_certificates(out, listeners)?;
-            // HTTP/2 is always offered: a client that reuses a connection for another listener gets a 421.
+            // Offering HTTP/2 is safe, because a client that reuses the connection for another listener's host gets a 421.
             let chain = self.terminating(port, certificates, handler(out, own_table), "http2");
             let server_name = Some(hostname).filter(|name| !matches!(name.as_str(), "" | "*"));
             chains.push(Chain { matches: http::server_names(server_name), ..chain });
@@ -55,7 +55,7 @@ impl Gateway<'_> {
     }
 }
 
-/// Returns the virtual hosts for the listener with hostname `own`. Each host in `all` is named after its domain.
+/// Selects from `all` the virtual hosts that belong to the listener with hostname `own`. A virtual host's name must be its domain.
 fn virtual_hosts(
     own: &Str,
     hostnames: &BTreeSet<Str>,

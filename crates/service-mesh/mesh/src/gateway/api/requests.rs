@@ -57,7 +57,8 @@ impl Gateway<'_> {
                     jwt: effective_jwt(port.listener, &rule.filters),
                     access: &rule.filters.access,
                 };
-                // Keep a rule that responds directly even if its route is not accepted, since it may exist to block requests.
+                // Keep a rule that the gateway answers itself even if its route is not accepted, because the rule may exist to block
+                // requests.
                 let rule = match accepted || rule.responds() {
                     true => Cow::Borrowed(rule),
                     false if rule.authenticates() => Cow::Owned(unavailable(rule)),
@@ -117,7 +118,7 @@ impl Gateway<'_> {
         let mut filters = routes::filters(virtual_hosts.iter().flat_map(|host| &host.routes));
         filters.extend(guard.filters());
         let table = RouteTable {
-            // Behind a node port or a load balancer, the port in `Host` differs from the listener's.
+            // Ignore the port in `Host`, because it differs from the listener's port behind a NodePort or load balancer.
             ignore_port: true,
             access: guard.of_listener(),
             ..routes::table(&guard.route_name(), virtual_hosts)

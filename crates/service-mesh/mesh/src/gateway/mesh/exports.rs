@@ -1,4 +1,5 @@
-//! Services that a mesh gateway offers to peers. TCP is passed through; HTTP is terminated and follows the exporter's routes.
+//! Services that a mesh gateway offers to peers. TCP is passed through. For HTTP, the gateway terminates TLS and applies the service's
+//! routes.
 
 use super::Gateway;
 use crate::{
@@ -85,7 +86,8 @@ impl Exports<'_> {
             let Node::Resolver(resolver) = node else { continue };
             let name = self.add_cluster(out, &chain, resolver, identity.as_ref()).to_ascii_lowercase();
             if identity.is_some() {
-                // Block this cluster's name as an SNI. Otherwise any client could reach it and connect with the gateway's certificate.
+                // Reject connections whose SNI is this cluster's name. Otherwise any client could reach the service with the gateway's
+                // identity.
                 let closed =
                     FilterChain { matches: http::server_names([&name]), ..http::chain(Handler::Close) };
                 exported.insert(name, closed);
@@ -146,8 +148,8 @@ impl Exports<'_> {
             && target.tenancy.node_scope() == *self.partition
     }
 
-    /// Adds a resolver's cluster and returns its name. Failover is not followed, as it could lead back to the peer. `identity` is the
-    /// gateway's TLS identity, or `None` for TLS passthrough.
+    /// Adds a resolver's cluster and returns its name. Failover targets are ignored, because they could lead back to the peer. `identity`
+    /// is the gateway's TLS identity, or `None` for TLS passthrough.
     fn add_cluster(
         &self,
         out: &mut Resources,

@@ -69,8 +69,8 @@ impl Gateway<'_> {
         routes.collect()
     }
 
-    /// Returns a partition's peerings. The default partition contains the servers, so its gateways handle the peerings of all
-    /// partitions.
+    /// Returns the peerings that a gateway in partition `own` serves. In the default partition, which holds the servers, this includes the
+    /// peerings of all partitions.
     fn peerings(&self, own: &Tenancy) -> Vec<Arc<Peering>> {
         let mut partitions = vec![Str::new(own.partition())];
         if own.is_default()

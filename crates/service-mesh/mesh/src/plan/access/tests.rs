@@ -61,7 +61,7 @@ fn signed(role: Json) -> Json {
     json!({ "claims": { "iss": "issuer", "role": role } })
 }
 
-/// Whether `conditions` match `call` in four positions: an allow permission, a deny permission, and the `Not` of each.
+/// Reports whether `conditions` match `call` when used in an allow, in a deny, in the `Not` of an allow and in the `Not` of a deny.
 fn matches(conditions: &Json, hops: Option<u32>, call: &Json) -> [bool; 4] {
     let decide = |permissions| allows(&gateway(&permissions, hops), None, call);
     let (not, others) = (json!({ "Not": [conditions] }), json!({ "Action": "allow" }));

@@ -81,8 +81,8 @@ pub(crate) fn reorders(policy: &FailoverPolicy) -> bool {
     policy.mode == "order-by-locality" || !policy.regions.is_empty()
 }
 
-/// Returns the sort key of a failover target, based on its nearest instance. With `order-by-locality`, the caller's zone and region come
-/// first, unless `Regions` lists the caller's region. Next come the listed `Regions` in order, then all other regions.
+/// Returns a failover target's sort key, based on its nearest instance. The regions listed in `Regions` sort in order, before unlisted
+/// ones. With `order-by-locality`, the caller's zone and region sort first, unless `Regions` lists that region.
 pub(crate) fn failover_distance(
     policy: &FailoverPolicy,
     caller: &Locality,

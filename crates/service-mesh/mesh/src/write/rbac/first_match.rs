@@ -18,7 +18,7 @@ pub(super) struct Rule {
 
 /// Builds a condition that evaluates to the result of the first matching rule, or to false if no rule matches.
 pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
-    // To reduce the number of runs, move a rule to the front unless it overlaps an earlier rule with the opposite result.
+    // Group rules with the same result into fewer runs. A rule may move to the front unless it overlaps an earlier, opposite rule.
     let mut earlier = [Scopes::default(), Scopes::default()];
     let (mut ordered, rest): (Vec<_>, Vec<_>) = rules.into_iter().partition(|rule| {
         earlier[usize::from(rule.result)].insert(&rule.scope);

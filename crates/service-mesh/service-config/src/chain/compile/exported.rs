@@ -40,8 +40,8 @@ impl ExportValidator {
         })
     }
 
-    /// Checks a change to a service that stays exported. The gateway passes TCP through, so the peer verifies the target's identity. The
-    /// peer would reject a new target until that target's identity has been replicated to it.
+    /// Rejects a change that gives an exported TCP service a new target. The gateway passes TCP through, so the peer verifies the target's
+    /// identity itself. It would refuse the new target until that identity has been replicated to it.
     ///
     /// # Errors
     /// The change gives a TCP service a new target.

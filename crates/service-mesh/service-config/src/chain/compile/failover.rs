@@ -38,7 +38,7 @@ impl<'a> Compiler<'_, 'a> {
     ) -> Result<Vec<Found<'a>>, String> {
         let view = self.view.of(&from.owner);
         let Some(failover) = failover else {
-            // An empty datacenter means that dependencies are being traced, which must cover the entries for every datacenter.
+            // Treat an empty datacenter as local. It means that dependencies are being collected, and those must cover every datacenter.
             let datacenter = self.request.datacenter;
             let local = from.peer.is_empty() && (datacenter.is_empty() || from.datacenter == datacenter);
             let external = view.defaults(&from.service).is_some_and(|d| !d.external_sni.is_empty());
@@ -55,8 +55,8 @@ impl<'a> Compiler<'_, 'a> {
         Ok(out)
     }
 
-    /// Resolves the same service at each group member. A member's own redirect to a group is not followed, since all members usually have
-    /// such a redirect.
+    /// Resolves the service at each sameness group member. A member's own redirect to a group is not followed, because usually all members
+    /// have one.
     fn members(&self, local: &TargetRef, members: Vec<Member>) -> Vec<Found<'a>> {
         let none = Str::default();
         let target_ref = |member| match member {

@@ -34,7 +34,7 @@ impl Compiler<'_, '_> {
                 self.mirrors(route).into_iter().map(|to| self.resolve(to)).collect::<Result<_, _>>()?;
             out.push(Routed { route: route.clone(), next, mirrors });
         }
-        // The default destination must be valid even with `Unmatched`, since other chains can target it.
+        // Compile the default destination even if `Unmatched` makes it unused here, because other chains can still target it.
         let service = self.split_or_resolve(here, own, &mut Vec::new())?;
         let next = if router.unmatched == 0 { service } else { Str::default() };
         out.push(Routed { route: self.catch_all(router.unmatched), next, mirrors: Vec::new() });

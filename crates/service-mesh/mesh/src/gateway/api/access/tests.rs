@@ -6,7 +6,7 @@ use proxy_plan::{
 };
 use serde_json::{Value as Json, json};
 
-/// The filter chain and routes of a gateway with one listener, and one route that has a rule for each of `filters`.
+/// Configures a gateway with one listener and one `http-route`, which has a rule per item of `filters`. Returns its chain and routes.
 fn gateway(mut world: World, mut listener: Json, filters: &[Json]) -> (Chain, Option<RouteTable>) {
     let is_http = !filters.is_empty();
     let (protocol, kind) = if is_http { ("http", "http-route") } else { ("tcp", "tcp-route") };
@@ -48,7 +48,7 @@ fn by_address() -> Json {
     access("IPs", json!(["10.0.0.0/8"]))
 }
 
-/// The name of the route configuration, the filters, and what each route requires. `?` marks a route that verifies no token.
+/// Summarizes the route configuration's name, the filters, and each route's requirement. `?` marks a route that skips JWT verification.
 fn summary(listener: Json, filters: &[Json]) -> String {
     let (chain, table) = gateway(World::planned(), listener, filters);
     let table = table.unwrap();
