@@ -1,7 +1,7 @@
 //! Runs the external node checks that are assigned to this agent.
 //!
-//! Every second the checker fetches its assignment from the servers, and reports the results that differ from the catalog. Reports
-//! double as heartbeats, so a checker that cannot read or write loses its assignment.
+//! Every second the agent fetches its assignment from the servers, and reports the results that differ from the catalog. Reports double as
+//! heartbeats, so an agent that cannot read or write loses its assignment.
 
 use crate::{CHECK_OUTPUT_MAX_SIZE_DEFAULT, Ports, probe::probe_confined};
 use local::{
@@ -189,7 +189,7 @@ impl Checker {
     fn spawn(&mut self, row: &Arc<HealthCheck>) -> Option<Running> {
         let (kind, definition) = probe_of(row)?;
         let mut pause = definition.interval.min(FIRST_PROBE_DELAY).mul_f64(self.rng.random());
-        // Randomize the second delay, to spread checks that were assigned together over their whole interval.
+        // Randomize the delay before the second probe too, so that checks assigned together spread out over their whole interval.
         let mut next_pause = definition.interval.mul_f64(self.rng.random());
         let running = Running {
             check: Arc::new(Mutex::new(ExternalCheck::new(row.clone()))),

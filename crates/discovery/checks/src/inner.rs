@@ -30,7 +30,7 @@ pub struct Ports {
     pub query: Arc<dyn rpc::Reader>,
     /// Returns the size of the LAN pool, which scales the full sync interval.
     pub cluster_size: Arc<dyn Fn() -> usize + Send + Sync>,
-    /// Returns the names of other live agents that have this agent's node ID, e.g. after a machine was cloned, or renamed and moved.
+    /// Returns the names of other live agents that have this agent's node ID, e.g. because a machine was cloned.
     pub twins: Arc<dyn Fn() -> Vec<NodeName> + Send + Sync>,
     /// Increments the named metric when ACLs block a catalog write.
     pub blocked: Arc<dyn Fn(&'static str) + Send + Sync>,
@@ -149,7 +149,7 @@ impl Inner {
         }
     }
 
-    /// Persists and applies an API write atomically. The write may touch only `service`, its sidecar, their checks, and `check`.
+    /// Persists and applies an API write atomically. `write` may touch only `check`, and `service` with its sidecar and their checks.
     pub(crate) async fn write(
         self: &Arc<Self>,
         service: Option<&Key>,
@@ -248,8 +248,8 @@ impl Inner {
         }
     }
 
-    /// Returns the token for a sync operation. Node updates use the agent token. So do deregistrations, because the token that made the
-    /// registration may have been deleted.
+    /// Returns the token for a sync operation. Node updates and deregistrations use the agent token, because the token that made a
+    /// registration may have been deleted since.
     pub(crate) fn token_of(&self, operation: &Operation) -> SecretToken {
         let own = match operation.command() {
             Command::Deregister(_) => true,

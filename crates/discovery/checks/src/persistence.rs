@@ -43,8 +43,8 @@ struct TtlState {
 
 #[derive(Default)]
 struct Ledger {
-    /// Files that may be stale, each with the sequence number of its last change. The map is bounded by the registry plus the files
-    /// on disk, because removing a missing file always succeeds.
+    /// Files that may be stale, each with the sequence number of its last change. The map cannot grow beyond the registry plus the files on
+    /// disk, because removing a missing file succeeds and clears its entry.
     dirty: BTreeMap<File, u64>,
     changes: u64,
     ttl: BTreeMap<Key, TtlState>,
@@ -69,7 +69,7 @@ impl Persistence {
         Self { store, queue: Queue::default(), ledger: Mutex::default(), dirtied: Notify::new() }
     }
 
-    /// Previews `write` on a copy, saves the result, then applies it to the registry. `excerpt` copies the rows that `write` can touch.
+    /// Runs `write` on a copy of the registry and saves the result, before applying it for real. `excerpt` copies the rows it can touch.
     pub(crate) async fn write_ahead(
         &self,
         inner: &Arc<Inner>,
@@ -96,7 +96,7 @@ impl Persistence {
 
         let change = inner.register(write)?;
         self.changed(&change);
-        // A reload may have changed the registry since the write was previewed.
+        // Mark a file clean only if its saved content is still current, because a reload may have changed the registry meanwhile.
         let registry = inner.registry.lock();
         let mut ledger = self.ledger.lock();
         for (file, saved) in &planned {
@@ -185,7 +185,7 @@ impl Persistence {
         let turn = self.queue.turn().await?;
         let Some(number) = self.ledger.lock().dirty.get(file).copied() else { return Ok(()) };
         let mut content = file.content(&inner.registry.lock())?;
-        // The check, its reported status, and whether the status on disk is healthier.
+        // For a TTL report: the check's key, its new status, and whether that status is worse than the one on disk.
         let mut report = None;
         if let File::State(key) = file
             && let Some(TtlState { report: Some(last), on_disk }) = self.ledger.lock().ttl.get_mut(key)
@@ -197,7 +197,7 @@ impl Persistence {
         }
         let is_worse = report.is_some_and(|(.., is_worse)| is_worse);
         let transaction = self.store.transaction([(file.clone(), content)]).durable(is_worse);
-        // Unlike a client's write, this change is already applied, so it is not rolled back if the write finishes after the timeout.
+        // Keep the file even if writing it outlasts the timeout. Unlike a client's write, this change has already been applied.
         let written = turn.run(|_| transaction.commit(&Waiter::default())).await;
         let mut saved = report.map(|(key, severity, _)| (key, severity));
         match &written {

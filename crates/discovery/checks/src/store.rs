@@ -41,7 +41,7 @@ pub(crate) enum File {
 }
 
 impl File {
-    /// The file's content for `registry`, or `None` if it should not exist. TTL reports are not in the registry.
+    /// Returns this file's content according to `registry`, or `None` if it should not exist. Always `None` for a TTL report.
     pub(crate) fn content(&self, registry: &Registry) -> io::Result<Option<Vec<u8>>> {
         let content = match self {
             Self::Service(key) => registry.persisted_service(key).map(|service| service.to_bytes()),
@@ -97,7 +97,7 @@ impl Store {
             .fold(empty, |transaction, (file, content)| transaction.set(self.path(&file), content))
     }
 
-    /// Truncates a report's file, which works on a full disk. An empty report is read as critical. Blocking.
+    /// Empties a TTL report's file, so that the check is restored as critical. Unlike a write, this works on a full disk. Blocking.
     pub(crate) fn invalidate(&self, file: &File) -> io::Result<()> {
         platform::fs::create(self.path(file), Existing::Truncate, MODE)?.sync_all()?;
         platform::fs::sync_dir(&self.folder(Folder::States))

@@ -24,7 +24,7 @@ use types::{
 /// Maximum writes per Raft log entry.
 const BATCH_MAX: usize = 64;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
-/// Maximum backoff while another node holds this node's name. It is short, to claim the name soon after that node dies.
+/// Maximum backoff while another node holds this node's name. It is short, so that the name is claimed soon after that node dies.
 const REFUSED_RETRY_MAX: Duration = Duration::from_secs(5);
 /// Recheck interval while another live agent is registered with this node ID.
 const DUPLICATE_ID_RETRY: Duration = Duration::from_secs(2);
@@ -127,8 +127,8 @@ fn report(command: &Command) {
     }
 }
 
-/// Adds a node update to the write, so that the write is rejected if another live node holds this node's name. Otherwise the services and
-/// checks would be registered on that other node. An unchanged node is not rewritten.
+/// Adds a node update to a registration, so that the servers reject it if another live node holds this node's name. Otherwise the services
+/// and checks would be registered on that other node. The servers do not rewrite an unchanged node.
 fn with_node_update(command: &Command) -> Command {
     match command {
         Command::Register(r) => {
@@ -190,7 +190,7 @@ impl Loop {
             self.full_at = self.full_at.min(now + FULL_SOON_SPREAD.mul_f64(inner.jitter()));
         }
         if inner.signal.server_added.swap(false, Ordering::AcqRel) && self.retry_at.is_some() {
-            // The outage may be over, so reset the backoff. The retry starts with the pending full sync.
+            // A server has joined, so the outage may be over. Reset the backoff and run a full sync now.
             self.backoff.reset();
             self.full_at = now;
         }
@@ -212,11 +212,11 @@ impl Loop {
             self.full_at = Instant::now() + delay;
         }
         if outcome.is_ok() {
-            // Look for a duplicate node ID only now: the full sync waits for a server, and no members are known before that.
+            // Check for a duplicate node ID after the full sync. That sync waits for a server, and no gossip members are known until then.
             outcome = self.check_duplicate_id().await;
         }
         if self.twin.is_some() {
-            // Write nothing, because any write would take over the other agent's node.
+            // Another agent has this node ID. Write nothing, because any write would take over that agent's node.
             self.retry_at = Some(Instant::now() + DUPLICATE_ID_RETRY);
             self.full_at = Instant::now() + DUPLICATE_ID_RETRY;
         } else {
@@ -250,14 +250,15 @@ impl Loop {
                 }
                 let at = Instant::now() + wait;
                 self.retry_at = Some(at);
-                // Retry with a full sync: the sync itself may have failed, or the catalog may have been replaced.
+                // Make the retry a full sync, because the failed step may have been the full sync itself, or the catalog may have been
+                // replaced.
                 self.full_at = self.full_at.min(at);
             }
         }
     }
 
-    /// Detects another live agent that is registered with this node ID. This agent then suspends its writes, or the two would keep
-    /// overwriting each other's node, services and checks.
+    /// Detects another live agent that is registered with this node ID. This agent then suspends its writes. Otherwise the two agents would
+    /// keep overwriting each other's node, services and checks.
     async fn check_duplicate_id(&mut self) -> Result<(), RequestError> {
         let own_id = self.inner.config.lock().node.id.clone();
         let mut found = None;
@@ -298,8 +299,8 @@ impl Loop {
         let name = self.inner.config.lock().node.name.clone();
         let remote = self.node_state(name).await?;
         if self.late_writes_until.is_none() {
-            // A previous run of this agent may have left a write in flight. The catalog node's tagged addresses reveal a previous run,
-            // because a node that only the leader registered lacks some of them.
+            // After a restart, allow for writes that the previous run left in flight. The agent has run before if its catalog node has all
+            // its tagged addresses, because the leader registers a node with only some of them.
             let own = &self.inner.config.lock().node.tagged_addresses;
             let has =
                 |node: &Node, key: &str| node.tagged_addresses.as_ref().is_some_and(|t| t.contains_key(key));
@@ -375,8 +376,8 @@ impl Loop {
 
     /// Retries a write that ACLs denied.
     ///
-    /// A service is retried without the node update, because its token may lack `node:write`. If the agent has no token, the leader creates
-    /// the node from gossip. A deregistration is retried with the registration's token instead of the agent token.
+    /// A service is retried without the node update, because its token may lack `node:write`. The node still gets created, because the
+    /// leader registers it from gossip. A deregistration is retried with the registration's token instead of the agent token.
     async fn retry_denied(&self, op: &Operation, error: RequestError) -> Result<(), RequestError> {
         let retry = match op.command() {
             Command::Register(r) if r.service.is_some() || !r.checks.is_empty() => {

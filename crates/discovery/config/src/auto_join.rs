@@ -156,7 +156,8 @@ pub fn redact(entry: &str) -> String {
         return "hidden".to_owned();
     };
     let provider = pairs.get("provider").unwrap_or_default();
-    // Treat a query with warnings as invalid: an unknown key may be a misspelled secret key, or the tail of an unquoted secret.
+    // Treat a query with warnings as invalid, and so redact it. An unknown key may be a misspelled secret key or part of an unquoted
+    // secret.
     let valid = Query::read(entry).is_ok_and(|(_, warnings)| warnings.is_empty());
     if !valid && reader(provider).is_some() {
         return format!("provider={provider} hidden");
@@ -167,7 +168,7 @@ pub fn redact(entry: &str) -> String {
             break;
         } else if is_sensitive(key) {
             words.push(format!("{key}=hidden"));
-            // Stop for an unsupported provider: its keys are unknown, so the next words may be the tail of an unquoted secret.
+            // For an unsupported provider, drop everything after a secret. The following words may be the rest of an unquoted secret.
             if !valid {
                 break;
             }

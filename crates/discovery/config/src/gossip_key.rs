@@ -42,8 +42,7 @@ fn value(b: u8) -> Option<u32> {
     }))
 }
 
-/// Decodes standard padded base64, skipping line breaks. No library decoder is used, because the error offset must match Consul's
-/// message.
+/// Decodes standard padded base64, skipping line breaks. It is implemented here so that error offsets match Consul's messages.
 ///
 /// # Errors
 /// The offset of the first invalid byte.

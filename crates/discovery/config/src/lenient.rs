@@ -1,4 +1,4 @@
-//! Accepts otherwise invalid settings whose intent is clear, from legacy files or files shared by servers and clients. Runs after all
+//! Accepts invalid settings whose intent is clear, as found in legacy files and in files shared by servers and clients. Runs after all
 //! sources are merged.
 
 use crate::merge::{Settings, Value};

@@ -20,7 +20,7 @@ impl fmt::Display for Origin {
 #[derive(Clone, Default)]
 pub(crate) struct Origins {
     pub(crate) block: Option<Origin>,
-    /// A `Vec`, because a map's smallest node takes 500 bytes, and an agent may keep thousands of small blocks.
+    /// The location of each key. This is a `Vec` because a map takes at least 500 bytes, and an agent may keep thousands of small blocks.
     pub(crate) keys: Vec<(&'static str, Origin)>,
 }
 

@@ -168,7 +168,7 @@ impl AgentCache {
                     answer = next => answer,
                 };
                 let mut entries = entries.lock();
-                // Once stopped, leave the cache alone, because the key may belong to a newer entry by now.
+                // Do not update the cache after being stopped, because the key may belong to a newer entry by now.
                 if !stop.is_triggered() {
                     entries.update(&key, answer.map(|update| update.response.result));
                 }

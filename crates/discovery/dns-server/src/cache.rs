@@ -10,7 +10,7 @@ const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 const ROWS_MAX: usize = 100_000;
 const KEY_INLINE_BYTES: usize = 64;
 
-/// The lowercased name and the query type's group. Record types that need the same lookup are in one group.
+/// The cache key: the lowercased name and a code for the query type. Query types that need the same lookup share a code.
 pub(crate) type Key = smallvec::SmallVec<[u8; KEY_INLINE_BYTES]>;
 
 pub(crate) fn key(request: &Request<'_>) -> Key {

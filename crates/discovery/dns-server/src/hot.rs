@@ -44,7 +44,7 @@ pub(crate) struct Counts {
     ptr: u64,
     malformed: u64,
     hits: u64,
-    /// Queries sent to the slow path, and the PTR queries among them. They are timed separately from the batch.
+    /// The number of queries sent to the slow path. Their latency is measured separately from the batch's.
     waiting: u64,
     waiting_ptr: u64,
 }
@@ -151,7 +151,8 @@ impl Hot {
         }
     }
 
-    /// Builds a view from local state, and returns it with its lookup and version. `None` if a server must be queried.
+    /// Builds a record set from local state. Also returns the lookup and state version that it came from. `None` if a server must be
+    /// queried.
     fn look_up(&self, lookup: Lookup) -> Option<(Lookup, Option<Version>, View)> {
         // Read the version before the rows, so that a concurrent change causes at worst one extra refresh.
         let version = self.shared.query.version_now(&lookup.query, &lookup.options);

@@ -1,4 +1,4 @@
-//! Queries that a proxy relays over gRPC. They bypass the cache of the listeners, which holds results for the agent's own token.
+//! Answers DNS queries that a proxy relays over gRPC. They bypass the listeners' cache, whose results are for the agent's own token.
 
 use crate::{resolve::resolve_with, server::DnsServer};
 use dns::{DnsConfig, Parsed, Transport, parse};

@@ -4,7 +4,7 @@ use crate::{Key, Registry, SIDECAR_SUFFIX};
 
 impl Registry {
     /// Returns a registry with only `service`, its sidecar, their checks, and `check`. A write to these rows behaves as on the full
-    /// registry, apart from row limits and exposed check ports. Those ports are not persisted.
+    /// registry, except for row limits and the ports of exposed checks. The ports may differ safely, because they are not persisted.
     #[must_use]
     pub fn excerpt(&self, service: Option<&Key>, check: Option<&Key>) -> Self {
         let mut excerpt = Self::new(self.settings.clone());
@@ -21,7 +21,7 @@ impl Registry {
             excerpt.insert_check(key.clone(), entry.clone());
         }
         if let Some(range) = self.settings.sidecar_ports.as_ref().filter(|_| service.is_some()) {
-            // Start one port lower, because `Key` has no minimum value to use as a bound.
+            // Start the range one port lower, because the bound needs a `Key` and there is no smallest `Key`.
             let from = self.index.ports.range((i64::from(*range.start()) - 1, Key::from(""))..);
             excerpt
                 .index

@@ -44,7 +44,8 @@ pub fn probe_of(check: &HealthCheck) -> Option<(ProbeKind, CheckDefinition)> {
     Some((kind, definition))
 }
 
-/// Additional probe results needed to change a check's status. A result that matches the current status cancels one opposing result.
+/// How many extra probe results it takes to change a check's status. Each result that agrees with the current status lowers the count by
+/// one.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct FlapThresholds {
     /// Additional successes needed to become passing.
@@ -123,7 +124,7 @@ impl ExternalCheck {
             && self.critical_since.is_some_and(|since| now.saturating_sub(since) >= limit);
     }
 
-    /// Resets the deregistration timer, because a checker that cannot reach the servers may itself be partitioned.
+    /// Resets the deregistration timer. Call it when the servers are unreachable, because this agent may be the one that is partitioned.
     pub fn suspend_deregistration(&mut self) {
         (self.critical_since, self.deregisters) = (None, false);
     }

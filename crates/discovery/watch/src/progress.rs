@@ -107,8 +107,8 @@ impl Progress {
             Position::Hash(hash) => hash.clone(),
             Position::Start => String::new(),
         };
-        // Reset if the index went backwards, as after a snapshot restore, so that the next query returns immediately. Event indexes
-        // are not monotonic.
+        // Reset the index if it went backwards, as after a snapshot restore, so that the next query returns immediately. Event watches are
+        // exempt, because their indexes are not monotonic.
         let backwards = index < seen && !matches!(self.plan.target, Target::Event(_));
         self.position = if backwards { Position::Start } else { position };
         let first = self.last.is_none();

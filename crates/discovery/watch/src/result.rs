@@ -28,7 +28,7 @@ struct Event {
     id: String,
 }
 
-/// Converts a response body to compact JSON. `None` means not found. Only events after `seen` are kept.
+/// Converts a response body to compact JSON. `body` is `None` if nothing was found. For an event watch, only events after `seen` are kept.
 pub(crate) fn of(target: &Target, body: Option<&str>, seen: u64) -> serde_json::Result<String> {
     let Some(body) = body else {
         return Ok(if matches!(target, Target::Key(_)) { "null" } else { "[]" }.to_owned());

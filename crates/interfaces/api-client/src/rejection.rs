@@ -1,4 +1,4 @@
-//! Classifies error responses. The API tells these cases apart only by their text; this is the one module that matches on it.
+//! Classifies error responses. The API distinguishes these cases only by their text, and all matching on that text is in this module.
 
 /// Why the agent rejected a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -18,7 +18,7 @@ pub enum TokenFileError {
     /// The file at this path is empty.
     #[error("{0} is empty")]
     Empty(String),
-    /// The file at this path has characters that a header cannot carry.
+    /// The token file at this path contains characters that are not valid in an HTTP header.
     #[error("{0} has invalid characters")]
     Invalid(String),
 }

@@ -160,7 +160,7 @@ pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry) {
     json.end_object();
 }
 
-/// The entry as its client wrote it, which can differ from what is stored.
+/// Undoes the normalizations that clients should not see: the copied `protocol` key, and sources moved to the dry-run list.
 fn as_written(entry: &ConfigEntry) -> Cow<'_, ConfigEntry> {
     let body = if let EntryBody::ProxyDefaults(body) = &entry.body
         && let Some(config) = body.config.as_ref().and_then(service_config::settings::without_protocol_alias)

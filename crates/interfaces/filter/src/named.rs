@@ -9,7 +9,7 @@ use pattern::{Budget, Dialect};
 use std::collections::BTreeMap;
 use types::{Str, record::Map};
 
-/// String and list fields by name. A name may contain dots, and expressions write it like a selector path.
+/// A record of named string and list fields. A name may contain dots, in which case expressions refer to it like a selector path.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Named {
     /// The single-valued fields that a filter can select, by name.

@@ -144,7 +144,7 @@ pub(crate) async fn admit_client<T: Sync>(
 pub(crate) trait Source: Send + 'static {
     type Message: prost::Message + Clone + PartialEq + 'static;
 
-    /// The first call returns the current value immediately. Later calls first wait for a possible change.
+    /// Returns the next value to stream. The first call returns immediately, and later calls wait for a possible change.
     fn next(&mut self, context: &Context) -> impl Future<Output = Result<Self::Message, Status>> + Send;
 }
 

@@ -63,7 +63,8 @@ impl Client {
         metadata: HeaderMap,
         messages: Body,
     ) -> Result<Receiver, ReceiveError> {
-        // Omit the user agent. A peering acceptor assumes that any client with a user agent is Consul, and sends it smaller messages.
+        // Omit the user agent. The accepting side of a peering assumes that a client with a user agent is Consul, and sends it smaller
+        // messages.
         let request =
             Request::post(uri).header(header::CONTENT_TYPE, GRPC_CONTENT_TYPE).header(header::TE, "trailers");
         let mut request = request.body(messages).map_err(transport)?;

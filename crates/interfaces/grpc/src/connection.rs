@@ -26,7 +26,7 @@ pub(crate) async fn run(io: Box<dyn Io>, router: Router, keepalive: Keepalive, s
     let spawner = Spawner(Arc::downgrade(&tasks));
     let service = service_fn(|request| {
         let (router, spawner) = (router.clone(), spawner.clone());
-        // Boxed so that a long-lived stream does not keep this future's memory.
+        // Box the future, so that its memory is freed when it completes rather than when a long-lived stream ends.
         Box::pin(async move {
             let mut response = router.call(request).await;
             if let Some(task) = streaming::attach(&mut response) {

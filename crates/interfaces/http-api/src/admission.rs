@@ -51,8 +51,7 @@ pub(crate) fn count(ctx: &Ctx<'_>, route: &Route, now: Instant) -> Result<(), Re
     limits.admit(call, Some(&ctx.token()), now)
 }
 
-/// Builds the reply to a request that [`count`] rejected, or returns `None` to admit it anyway: operators can always manage the rate
-/// limits.
+/// Builds the reply to a request that [`count`] rate-limited. Returns `None` to admit an operator who is managing the rate limits.
 pub(crate) async fn refuse(
     ctx: &Ctx<'_>,
     (route, handler): (&Route, Handler),

@@ -225,7 +225,7 @@ async fn stream_results(server: &Arc<Shared>, mut plan: Read, events: &mpsc::Sen
         let pause = if failed {
             poller.failed()
         } else {
-            // Accept an index that went backwards: the state was replaced or the object deleted, which the client must see as a change.
+            // Accept an index that went backwards. The state was replaced or the object deleted, and the client must see that as a change.
             last_sent = index;
             poller.answered(index, started.elapsed()).pause
         };

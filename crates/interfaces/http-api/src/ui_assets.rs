@@ -127,7 +127,7 @@ fn file(asset: &str, gzip: bool) -> Reply {
     };
     let compressed =
         READY.compressed.get(name).filter(|_| gzip).map(|cell| cell.get_or_init(|| compress(bytes)).clone());
-    // A page opened before an upgrade gets the new files, but must not cache them under the old version.
+    // A page opened before an upgrade still requests the old version's path. Serve it the new files, but do not let it cache them.
     let keep = if version == READY.version { "public, max-age=31536000, immutable" } else { "no-cache" };
     body(kind(name), Bytes::from_static(bytes), compressed).with("cache-control", keep)
 }

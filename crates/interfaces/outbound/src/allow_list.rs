@@ -18,7 +18,8 @@ const RESERVED: [&str; 8] = [
     "fd00:ec2::/32",
 ];
 
-/// The allowed target networks. A reserved address is allowed only by an entry inside its reserved range, and so not by `0.0.0.0/0`.
+/// The networks that may be dialed. A reserved address needs an entry that lies within its reserved range, so `0.0.0.0/0` does not allow
+/// it.
 #[derive(Clone, Debug)]
 pub struct AllowList(pub Vec<Cidr>);
 

@@ -109,7 +109,7 @@ struct Confinement {
 }
 
 impl Confinement {
-    /// Resolves the name only once, so that the connection uses the same addresses that were checked.
+    /// Connects to an allowed address of `host`. The name is resolved only once, so that the checked addresses are the ones dialed.
     async fn connect(
         &self,
         host: &str,

@@ -9,7 +9,8 @@ pub struct DialTrace(pub(crate) Arc<Mutex<Progress>>);
 
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// Whether the last connection never dialed its target: name lookup is pending, the address is not allowed, or a local error occurred.
+    /// Whether the last connection attempt never reached the dial: the lookup is pending, the address is not allowed, or a local error
+    /// occurred.
     pub target_untried: bool,
     pub lookup_time: Duration,
 }

@@ -47,7 +47,7 @@ fn path(dir: &Path, folder: &str, id: &str) -> PathBuf {
     dir.join(folder).join(local::file_name(&Key::from(id)))
 }
 
-/// Acts like a full disk for one file: it cannot be replaced, but it can be emptied or removed.
+/// Simulates a full disk for one file. The file cannot be replaced, but it can be emptied or removed.
 fn set_full(file: &Path, is_full: bool) {
     let obstacle = file.with_extension("tmp");
     if is_full {

@@ -54,7 +54,7 @@ impl Pairs {
         self.iter().find(|(name, value)| *name == key && !value.is_empty()).map(|(_, value)| value)
     }
 
-    /// The values of `keys`. Any other key but `provider` is ignored with a warning.
+    /// Returns the values of `keys`. Warns about any other key except `provider`.
     pub(super) fn read<const N: usize>(
         &self,
         keys: [&str; N],
@@ -68,7 +68,7 @@ impl Pairs {
         keys.map(|key| self.get(key).map(str::to_owned))
     }
 
-    /// Describes a key for an error message, by name unless it could be part of an unquoted secret.
+    /// Describes a key for an error message. Its name is withheld if it could be part of an unquoted secret.
     fn describe(&self, at: usize, key: &str) -> String {
         let follows_secret = self.0[..at].iter().any(|(previous, _)| is_sensitive(previous));
         if is_name(key) && !follows_secret {

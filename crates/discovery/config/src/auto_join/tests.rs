@@ -8,7 +8,7 @@ fn selector(text: &str) -> Result<String, String> {
     }
 }
 
-/// Consul 1.21.4 sends the same selectors, except that it treats a tab or line break as part of a value.
+/// Consul 1.21.4 parses these values the same way, except that it treats a tab or line break as part of a value.
 #[test]
 fn values_are_literal_unless_double_quoted() {
     for (text, value) in [

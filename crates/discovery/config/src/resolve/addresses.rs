@@ -137,7 +137,7 @@ fn range(r: &Reader<'_>, name: &str, min: i64, max: i64) -> Result<PortRange, Co
 }
 
 fn ports(r: &Reader<'_>, server: bool) -> Result<PortSettings, ConfigError> {
-    // `port` records an out-of-range port as an error, so any placeholder will do.
+    // Reads a mandatory port. If it is out of range, `port` records an error, so the fallback value 1 is never used.
     let required = |name: &str, default: i64, text: &str| {
         if r.int(&format!("ports.{name}"), default) <= 0 {
             return Err(rule(text));

@@ -178,7 +178,7 @@ fn as_text(v: &Value) -> Option<&Str> {
     if let Value::Text(s) = v { Some(s) } else { None }
 }
 
-/// Accessors for the blocks of a list or map, which a [`Reader`] cannot address by path.
+/// Accessors for blocks inside a list or map. A [`Reader`] cannot address such blocks by path.
 impl Settings {
     /// Returns the string at `path`, or `""` if it is unset.
     pub(super) fn text(&self, path: &str) -> &str {

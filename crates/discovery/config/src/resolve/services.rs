@@ -88,7 +88,7 @@ impl<'a> Block<'a> {
     }
 }
 
-/// Formats a violation, which uses API field names, and adds a hint in configuration file syntax.
+/// Formats a validation error. Its text uses API field names, so a hint in configuration file syntax is appended.
 fn explained(violation: &Violation) -> String {
     let remedy: &str = match violation {
         Violation::ProxyMode(mode) => &hint::one_of(mode, &["direct", "transparent"]),
@@ -376,7 +376,7 @@ fn unknown_kind(service: &ServiceDefinition, origin: Option<&Origin>) -> Option<
     ))
 }
 
-/// Warns about an unknown service kind and clears it, so that the service is a regular one, as in Consul's agent files.
+/// Warns about an unknown service kind and clears it. The service becomes a regular one, as it would in Consul.
 fn drop_unknown_kind(r: &Reader<'_>, service: &mut ServiceDefinition, origin: Option<&Origin>) {
     if let Some(warning) = unknown_kind(service, origin) {
         r.warn(warning);

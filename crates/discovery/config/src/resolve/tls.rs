@@ -73,7 +73,7 @@ fn suites(r: &Reader<'_>, path: &str) -> Vec<Str> {
         }
         out.push(Str::new(name));
     }
-    // Warn about unsupported CBC suites only if a supported suite remains. Otherwise startup fails with an error.
+    // Warn about unsupported CBC suites if another suite remains. A list of only CBC suites fails startup instead.
     if (1..out.len()).contains(&out.iter().filter(|suite| suite.contains("_CBC_")).count()) {
         r.warn(format!("{path}: the CBC suites are ignored"));
     }

@@ -236,7 +236,7 @@ impl Parser<'_> {
                 '\\' => match chars.next().map(|(_, c)| c) {
                     Some('n') => out.push('\n'),
                     Some('t') => out.push('\t'),
-                    // Regex escapes such as `\d` need a doubled backslash inside a quoted string.
+                    // Accept only these escapes. A regex escape such as `\d` must be written `\\d` inside a quoted string.
                     Some(c @ ('"' | '\\' | '\'')) => out.push(c),
                     _ => return Err(self.wrong("invalid syntax in string")),
                 },

@@ -88,7 +88,7 @@ fn pipelines() {
 
 #[test]
 fn the_machines_own_address_comes_before_a_floating_one() {
-    // Test both the order in which a host may list the addresses and its reverse.
+    // Test the addresses in both orders, because a host may list them either way.
     let mut host =
         vec![addr("eth0", "10.9.0.100", 32), addr("eth0", "10.9.0.5", 24), addr("eth0", "10.0.0.7", 30)];
     for _ in 0..2 {

@@ -241,7 +241,7 @@ fn effective_config(text: &str) -> String {
     let sources = Sources { files: vec![file], ..Sources::default() };
     let mut config = build(&sources, &env).unwrap_or_else(|e| panic!("{text}\n{e}")).config;
     config.written = Default::default();
-    // Ignore `suspicion_fixed`, which any explicit `suspicion_mult` sets. The multiplier itself is still compared.
+    // Ignore `suspicion_fixed`, because setting `suspicion_mult` turns it on even at the default value.
     (config.gossip.lan.suspicion_fixed, config.gossip.wan.suspicion_fixed) = (false, false);
     format!("{config:?}")
 }

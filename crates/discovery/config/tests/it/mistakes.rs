@@ -27,7 +27,7 @@ fn agent(text: &str, arguments: &[&str]) -> Result<String, Box<dyn Error>> {
     Ok(built.warnings.join("\n"))
 }
 
-/// The rows of one section of `mistakes.txt`: the input, whether it is an error, and the help.
+/// Returns the rows of one section of `mistakes.txt`: the input, whether it is an error, and the expected hint.
 fn rows(section: &str) -> Vec<(&'static str, bool, &'static str)> {
     let lines = include_str!("mistakes.txt").lines().skip_while(|line| *line != section).skip(1);
     let row = |line: &'static str| {

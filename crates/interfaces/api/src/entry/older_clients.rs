@@ -11,7 +11,7 @@ use types::entry::{ConfigEntry, Sink};
 /// The `Meta` key that lists the Praetor-only fields that a config entry uses. It is never stored.
 pub const FIELDS_KEY: &str = "praetor-fields";
 
-/// For each list, the fields that identify an item. In lists not named here, an item is identified by all its Consul fields.
+/// Maps each list's name to the fields that identify its items. Items of other lists are identified by all the fields that Consul knows.
 const IDENTITIES: [(&str, &[&str]); 9] = [
     ("Routes", &["Match"]),
     ("Rules", &["Matches"]),
@@ -54,7 +54,7 @@ pub fn restore(written: &ConfigEntry, stored: &ConfigEntry) -> Result<ConfigEntr
     decode_for(&merged, &written.tenancy).map_err(|e| RestoreError(e.to_string()))
 }
 
-/// Returns the entry without Praetor's fields. Anything that those fields restricted is denied or omitted.
+/// Returns the entry without its Praetor-only fields. Access that those fields restricted is denied or removed, so it is never widened.
 pub fn for_consul(entry: &ConfigEntry) -> Json {
     let mut entry = entry.clone();
     entry.meta.remove(FIELDS_KEY);
@@ -78,7 +78,8 @@ fn to_json(entry: &ConfigEntry, praetor_fields: bool) -> Json {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Copies the fields that the client dropped into `written`. These are the fields of `full` that the client's view, `known`, lacks.
+/// Restores into `written` the fields that the client dropped. `full` is the stored value, and `known` is the part of it that the client
+/// understands.
 fn graft(name: &str, full: &Json, known: &Json, written: &mut Json) -> Result<(), String> {
     match (full, known, written) {
         (Json::Object(full), Json::Object(known), Json::Object(written)) => {

@@ -24,7 +24,7 @@ type Rows = Option<Vec<Arc<ConfigEntry>>>;
 /// An LRU cache of `proxy-defaults` and `service-defaults` lists, keyed by ACL token and query.
 pub(crate) struct Defaults(Mutex<LruCache<(SecretToken, Query), List>>);
 
-/// A cached list of config entries. A background task refreshes it until it goes unused or its last clone is dropped.
+/// A cached list of config entries. A background task refreshes it until it has been idle for too long or its last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct List {
     rows: watch::Receiver<Rows>,
@@ -74,7 +74,7 @@ impl Defaults {
 }
 
 impl List {
-    /// Returns the cached entries. If the initial fetch is pending, waits for it until the list is `first_fetch` old.
+    /// Returns the cached entries. Waits for the initial fetch, but no later than `first_fetch` after the list was created.
     pub(crate) async fn entries(&mut self, first_fetch: Duration) -> Vec<Arc<ConfigEntry>> {
         // On a timeout, return an empty list.
         let _ =

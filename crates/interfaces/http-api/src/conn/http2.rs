@@ -68,7 +68,7 @@ struct Connection {
     peer: Option<IpAddr>,
     shutdown: Shutdown,
     spawner: Spawner,
-    /// A single permit. The stream that holds it uses the connection's own slot in the connection limits instead of taking another.
+    /// A single permit that lets one stream run without counting against the connection limits, where the connection already counts.
     prepaid: Arc<Semaphore>,
 }
 

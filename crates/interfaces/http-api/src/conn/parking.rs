@@ -30,8 +30,8 @@ pub(super) fn blocks(query: &str) -> bool {
     memchr::memchr_iter(b'=', query.as_bytes()).any(named)
 }
 
-/// Copies the parts of a request that point into hyper's read buffer, so that the buffer can be freed. Also replaces the header map,
-/// because hyper reuses the previous response's larger map.
+/// Copies the request's URI and headers out of hyper's read buffer, so that the buffer can be freed. This also shrinks the header map,
+/// which hyper reuses from the previous response.
 pub(super) fn detach(parts: &mut Parts) {
     // Copy only the path and query, because nothing reads the scheme or the authority.
     if let Some(Ok(uri)) = parts.uri.path_and_query().map(|target| target.as_str().parse()) {

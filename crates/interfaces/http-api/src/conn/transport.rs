@@ -21,8 +21,8 @@ const READ_AHEAD_BYTES: usize = 4096;
 
 /// The first bytes of every response, which can be sent early to probe for a disconnect.
 const PREFIX: &[u8; 7] = b"HTTP/1.";
-/// Delay in milliseconds before each byte of `PREFIX` is sent as a disconnect probe. One write triggers a TCP reset, and a later write
-/// detects it. The delays grow to cover long round trips and clients that disconnect late.
+/// Delay in milliseconds before each byte of `PREFIX` is sent to probe for a disconnect. If the client is gone, one write provokes a TCP
+/// reset and a later write reports it. The delays grow to cover long round trips and late disconnects.
 const PROBE_PAUSES: [u64; PREFIX.len()] = [0, 0, 10, 200, 2_000, 20_000, 120_000];
 
 /// A stream with pushed-back input that hyper reads first.

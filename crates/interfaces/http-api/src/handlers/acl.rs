@@ -49,8 +49,8 @@ pub(super) fn plan_one(ctx: &Ctx<'_>, query: AclQuery) -> Result<Read, HttpError
     plan_read(ctx, query, if ctx.names_tenancy() { Shape::OneWithTenancy } else { Shape::OneOrSilence })
 }
 
-/// Adds the default tenancy, which the encoders omit, to an encoded object. Terraform recreates an object if the response lacks the
-/// requested namespace or partition.
+/// Adds the `default` partition and namespace to an encoded object, because the encoders omit them. Terraform recreates an object if the
+/// response lacks the requested namespace or partition.
 fn add_default_tenancy(object: &mut Vec<u8>, tenancy: &Tenancy) {
     if tenancy.is_default() && object.pop_if(|last| *last == b'}').is_some() {
         object.extend_from_slice(br#","Namespace":"default","Partition":"default"}"#);
@@ -170,7 +170,7 @@ async fn namespace_defaults(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<Namespac
     let QueryResult::Namespaces(rows) = found else { return Err(super::common::unexpected()) };
     let given = rows.first().and_then(|row| NamespaceDefaults::of(row).ok()).unwrap_or_default();
     let (home, mut live) = (tenancy.node_scope(), NamespaceDefaults::default());
-    // A lookup by ID needs only `acl:read` in the namespace that links the default policy or role.
+    // Look up an ID from the linking namespace, which needs `acl:read` only there. A name is looked up in the default namespace.
     let scope = |id: &Str| if id.is_empty() { home.clone() } else { tenancy.clone() };
     for AclLink { id, name } in given.policies {
         let query = AclQuery::Policy { tenancy: scope(&id), id, name };

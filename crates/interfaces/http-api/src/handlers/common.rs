@@ -86,7 +86,7 @@ pub(super) fn with_meta(body: Vec<u8>, meta: QueryMeta, options: &QueryOptions) 
     reply
 }
 
-/// Returns the options of a handler's own read, which ignores the request's blocking, consistency and filter parameters.
+/// Returns query options for a handler's internal read. They ignore the request's blocking, consistency and filter parameters.
 pub(super) fn plain_options(ctx: &Ctx<'_>, datacenter: Option<Str>) -> QueryOptions {
     QueryOptions { datacenter: datacenter.map(Into::into), token: ctx.token(), ..QueryOptions::default() }
 }

@@ -1,4 +1,4 @@
-//! `/v1/config-plan` and `/v1/config-check`. Both read with the request's token, and compute on this agent.
+//! `/v1/config-plan` and `/v1/config-check`. Both read the cluster's state with the request's token, and analyze it on this agent.
 
 mod cluster;
 mod request;

@@ -406,7 +406,7 @@ pub(crate) fn mesh<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// Lists only the services. No config entries are read, so entries neither wake a blocking query nor count as ACL-filtered.
+/// Lists only the services. It reads no config entries, so they cannot wake a blocking query or mark the result as filtered by ACLs.
 async fn services_only(ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
     let options = QueryOptions { filter: None, ..query_options(ctx, Family::Other)? };
     let (rows, meta) = instances(ctx, &options).await?;

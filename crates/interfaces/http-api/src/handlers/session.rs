@@ -42,8 +42,8 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
             ctx.server.submit.submit(datacenter.as_deref(), &token, Command::SessionCreate(Box::new(session)))
         };
         let mut done = submit(session).await;
-        // If the default `serfHealth` check was rejected, retry without it. The rejection cannot be avoided up front: the token may be
-        // unable to read the node's checks, and older servers do not support optional checks.
+        // Retry without the default `serfHealth` check if the node lacks it. This cannot be decided up front, because the token may be
+        // unable to read the node's checks. Older servers also do not support optional checks.
         if let Some(mut session) = fallback
             && matches!(&done, Err(RequestError::Refused(text)) if *text == missing_check(SERF_HEALTH))
         {

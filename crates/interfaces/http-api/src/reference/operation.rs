@@ -98,7 +98,7 @@ impl<'a> Operation<'a> {
             Blocking::Hash => names.extend(["hash", "wait"]),
         }
         if self.meta().is_some() {
-            // Only reads that use the route table's generic blocking can be streamed.
+            // List the `watch` parameter only for reads that use the route table's generic blocking, because only those can be streamed.
             names.extend(
                 (self.described.blocking.is_none() && self.blocking() == Blocking::Index).then_some("watch"),
             );

@@ -33,7 +33,7 @@ async fn a_connection_parks_repeatedly_and_each_request_is_accounted_once() {
     let mut c = s.connect().await;
     for index in 5..8 {
         *s.agent.accounted.lock() = Some(Vec::new());
-        // Hyper rejects the unescaped quotes unless the server still tracks where each request starts.
+        // The query has unescaped quotes. hyper would reject them if parking made the server lose track of where a request starts.
         c.send("GET", &format!("/v1/kv/a?index={index}&x=\"y\""), &[("X-Consul-Token", "t")], b"").await;
         waiting(&s, 1).await;
         s.state.index.send_replace(index + 1);

@@ -131,7 +131,7 @@ impl Transcoder {
         let (mut payload, mut encoder, mut target) = (priority.to_vec(), Encoder::new(0), None);
         encoder.set_huffman(false);
         let fields = fields.iter().filter(|field| field.name() != TARGET_HEADER.as_bytes());
-        // Keeping one header beyond the limit is enough to get the request rejected.
+        // Stop one header past the limit. That is enough for the request to be rejected later.
         for field in fields.take(PSEUDO_HEADERS + HEADERS_MAX + 1) {
             let mut value = field.value();
             if field.name() == b":path"

@@ -18,8 +18,8 @@ pub(super) struct Central {
 }
 
 impl Central {
-    /// Loads the config entries for `services`: from local state on a server, from the cache on a client agent. If the cache is still
-    /// empty after `first_fetch`, services are returned as registered. `watch` enables [`Self::changed`].
+    /// Loads the config entries for `services`. A server reads its local state, and a client agent reads its cache. If the cache is still
+    /// empty after `first_fetch`, no defaults are merged. `watch` enables [`Self::changed`].
     pub(super) async fn read(
         ctx: &Ctx<'_>,
         services: impl Iterator<Item = &Arc<NodeService>>,

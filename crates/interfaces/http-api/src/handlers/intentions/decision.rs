@@ -61,7 +61,7 @@ async fn trust_bundles(ctx: &Ctx<'_>, partition: &str) -> Result<Vec<Arc<TrustBu
     }
 }
 
-/// Authorizes the identity in a client certificate. An intention with a local source allows only the local trust domain.
+/// Authorizes the identity in a client certificate. An intention with a local source allows only callers from the local trust domain.
 pub(in crate::handlers) async fn authorized(
     ctx: &Ctx<'_>,
     trust_domain: &str,
@@ -81,7 +81,8 @@ pub(in crate::handlers) async fn authorized(
     let mut bundles = trust_bundles(ctx, destination.0.partition()).await?;
     bundles.retain(|bundle| bundle.trust_domain.eq_ignore_ascii_case(trust_domain));
     if bundles.is_empty() {
-        // As in Consul, trust the API caller to have verified the certificate: without an intention, the default policy applies.
+        // The trust domain is unknown. As in Consul, the default policy applies if no intention matches, because the API caller is trusted
+        // to have verified the certificate.
         return Ok(match matched(ctx, "", source, destination).await? {
             Some(decision) if decision.allowed => untrusted(),
             Some(denied) => denied,

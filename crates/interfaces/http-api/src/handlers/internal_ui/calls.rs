@@ -1,4 +1,4 @@
-//! Service-to-service calls in the mesh before routing, and the intentions that allow or deny them.
+//! Lists which mesh services call which, before routers and splitters apply, with the intentions that allow or deny each call.
 
 use super::summary::{Summary, summaries};
 use entries::intentions::{self, Intention};

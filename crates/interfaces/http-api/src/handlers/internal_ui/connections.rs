@@ -35,7 +35,8 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Groups `routes`, each with its case-folded source name, into connections. `filtered` is set if ACLs hid a service or an entry.
+    /// Groups `routes` into connections by source and final destination. Source names must be case-folded. Set `filtered` if ACLs hid a
+    /// service or an entry.
     pub(super) fn new(mesh: Mesh, routes: Vec<(Str, Leaf, CallReason)>, filtered: bool) -> Self {
         let mut all = BTreeMap::new();
         for (source, leaf, reason) in routes {

@@ -55,8 +55,8 @@ impl Instance<'_> {
 }
 
 impl Graph<'_> {
-    /// Resolves the final destinations of each call. With `drawn`, also returns the graph's `Nodes` and the `Marks` of routed
-    /// services.
+    /// Resolves the final destinations of each call. With `drawn`, also returns the JSON for drawing the graph: its nodes and their
+    /// annotations.
     pub(super) fn build(&self, drawn: bool) -> (Vec<(Str, Leaf, CallReason)>, Option<Json>) {
         let index = EntryIndex::new(self.entries);
         let view = View::new(&index, self.tenancy);
@@ -139,8 +139,8 @@ impl Graph<'_> {
             json!({ "Name": version, "Instances": members.len(), "Passing": passing })
         });
         let is_gateway = instances.iter().any(|instance| instance.row.service.kind.is_gateway());
-        // Derive the mTLS mode from config entries only, so that the UI never wrongly shows it as strict. 0 stands in for the service's
-        // default port, whose number does not matter here.
+        // Derive the mTLS mode from config entries only, so that the UI never wrongly shows it as strict. The default port's number does
+        // not matter here, so pass 0.
         let mode = if view.plaintext_ports(name, Some(0)).is_empty() { "strict" } else { "permissive" };
         json!({
             "Name": self.mesh.name(name).as_str(),

@@ -7,7 +7,7 @@ use rpc::{Restore, SnapshotVerifier};
 use std::io::{self, BufRead, Read, Seek, Write};
 
 const CHUNK_BYTES: usize = Restore::CHUNK_BYTES;
-/// A state up to this size is fully verified before any of it is sent.
+/// Snapshot data up to this size is verified in full before any of it is sent to the servers.
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// Buffer of the temporary file. Larger writes bypass it.
 const WRITE_BYTES: usize = 64 << 10;
@@ -58,7 +58,7 @@ fn verify(state: &mut dyn BufRead, out: impl Write) -> io::Result<()> {
     verifier.finish().map(drop).map_err(io::Error::other)
 }
 
-/// Splits the state into chunks. A chunk is sent only once more data follows, so that [`Self::finish`] sends the final chunk.
+/// Splits snapshot data into chunks. A chunk is sent only once more data follows, so the final chunk is left for [`Self::finish`].
 struct Chunks<F> {
     send: F,
     current: Vec<u8>,

@@ -16,7 +16,7 @@ use types::{
     names::fold,
 };
 
-/// The location of a service relative to the graph. An empty field means the same value as the graph's own location.
+/// The location of a service. A field is empty if it equals that of the namespace being drawn.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ServiceLocation {
     namespace: Str,
@@ -48,7 +48,7 @@ impl ServiceLocation {
         *self == Self::default()
     }
 
-    /// Whether the graph's intentions apply at this location. They do in federated datacenters, which replicate intentions.
+    /// Whether the drawn namespace's intentions apply at this location. They also apply in other datacenters, which replicate them.
     pub(crate) fn shares_intentions(&self) -> bool {
         Self { datacenter: Str::default(), ..self.clone() }.is_local()
     }
