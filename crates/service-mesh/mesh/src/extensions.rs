@@ -107,18 +107,19 @@ impl Side {
     }
 }
 
+/// Returns the name of the upstream service that an outbound resource belongs to, or `""`.
 fn upstream(kind: Kind, name: &str) -> &str {
-    match kind {
-        Kind::Listener | Kind::Route => name.split([':', '?']).next().unwrap_or_default(),
-        _ => {
-            // Local cluster names are `[prefix~][subset.]service.namespace.datacenter.internal.…`.
-            let labels: Vec<&str> = name.rsplit('~').next().unwrap_or_default().split('.').collect();
-            let end = labels.iter().position(|label| *label == "internal");
-            // Peer cluster names are `service.namespace.peer.external.…`.
-            let end = end.or_else(|| labels.iter().rposition(|label| *label == "external")).unwrap_or(0);
-            end.checked_sub(3).and_then(|at| labels.get(at)).copied().unwrap_or_default()
-        }
+    if matches!(kind, Kind::Listener | Kind::Route) {
+        return name.split([':', '?']).next().unwrap_or_default();
     }
+    // A cluster is named `[prefix~][subset.]service.namespace.LOCATION.TRUST_DOMAIN`, where the location is
+    // `datacenter.internal`, `partition.datacenter.internal-v1` or `peer.external`.
+    let mut labels = name.rsplit('~').next().unwrap_or_default().rsplit('.');
+    let service = match labels.find(|label| matches!(*label, "internal" | "internal-v1" | "external")) {
+        Some("internal-v1") => labels.nth(3),
+        _ => labels.nth(2),
+    };
+    service.unwrap_or_default()
 }
 
 fn named_side(extension: &EnvoyExtension) -> Side {
@@ -424,6 +425,25 @@ mod tests {
         bad.required = true;
         let (db, why) = cluster(&[bad, good], "db.default.dc1.internal.x");
         assert!(db.is_null() && why[0].contains("is required"), "{db} {why:?}");
+    }
+
+    #[test]
+    fn every_cluster_name_identifies_its_upstream() {
+        let words = ["default", "db", "internal", "external"];
+        for service in words {
+            for other in words {
+                let peer = format!("{service}.default.{other}.external.x.consul");
+                assert_eq!(upstream(Kind::Cluster, &peer), service, "{peer}");
+                for (subset, namespace) in [("", "default"), (other, "default"), ("", other), ("v1", other)] {
+                    let tenancy = Tenancy::new(other, namespace);
+                    let local = service_config::server_name(subset, service, &tenancy, other, "x.consul");
+                    for name in [local.to_string(), format!("failover-target~0~{local}")] {
+                        assert_eq!(upstream(Kind::Cluster, &name), service, "{name}");
+                    }
+                }
+            }
+        }
+        assert_eq!(upstream(Kind::Cluster, "local_app"), "");
     }
 
     #[test]
