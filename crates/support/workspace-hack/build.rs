@@ -1,3 +1,3 @@
-//! Cargo applies the features of `[build-dependencies]` only to a crate with a build script.
+//! An empty build script. Without one, Cargo would ignore the features listed under `[build-dependencies]`.
 
 fn main() {}

@@ -58,7 +58,7 @@ impl Query {
 /// The result of a [`ChangesQuery`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Changes {
-    /// A hash of the inputs that can change without changing the index: the cluster, the token and the default ACL policy.
+    /// A hash of the cluster, the token and the default ACL policy. These can change a listing without changing its index.
     pub epoch: u64,
     /// The index that the plain listing query would report. In a delta, it is 0 unless it exceeds [`ChangesQuery::since`].
     pub modified: u64,
@@ -99,7 +99,7 @@ pub enum Rows {
 /// Why a change query cannot be answered, so that the client must list again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Gap {
-    /// Tombstones after the index were reaped, or the instance journal does not reach back to the index.
+    /// The history since the client's index is incomplete: tombstones were reaped, or the journal of instance changes starts later.
     #[error("the changes after this index are no longer kept")]
     Compacted,
     /// The state was replaced by a snapshot restore.
@@ -196,7 +196,7 @@ impl Row for CheckServiceNode {
 pub struct MismatchedRows;
 
 impl QueryResult {
-    /// Returns the row IDs, if this is the result of a query for which [`Query::has_changes`] holds.
+    /// Returns the IDs of a listing's rows. Yields nothing unless the result is of a query that [`Query::has_changes`].
     #[expect(clippy::wildcard_enum_match_arm, reason = "other results have no changes")]
     pub fn row_ids(&self) -> Box<dyn ExactSizeIterator<Item = RowId> + '_> {
         match self {

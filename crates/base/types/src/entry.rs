@@ -166,7 +166,7 @@ impl EntryKind {
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|k| k.as_str() == word)
     }
-    /// Whether entries of this kind have a name. The one unnamed kind is a singleton.
+    /// Whether entries of this kind have a name. The only kind without names has a single entry.
     pub fn is_named(self) -> bool {
         self != Self::Mesh
     }
@@ -274,7 +274,7 @@ impl ConfigEntry {
         };
         names.into_iter().filter(|name| !name.is_empty())
     }
-    /// Whether the entry sets a frozen field that earlier releases can decode but reject.
+    /// Whether the entry sets rate limits, locality priority or a failover policy. Earlier releases decode these fields, but reject them.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only these kinds have such fields")]
     fn uses_traffic_policy(&self) -> bool {
         let by_locality = |p: &Option<PrioritizeByLocality>| p.as_ref().is_some_and(|p| !p.mode.is_empty());

@@ -4,7 +4,7 @@ use crate::names::Str;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The event version that this build sends, and the highest that it understands.
+/// The version of the user event format that this build sends, and the highest that it understands.
 pub const VERSION: u32 = 1;
 /// Maximum size of an event: name, payload, filters and encoding overhead.
 pub const BYTES_MAX: usize = 512;

@@ -1,7 +1,7 @@
 //! The export resources of the `multicluster.v2` API.
 //!
-//! A resource adds its services to the partition's `exported-services` entry, and only that entry takes effect. The resource exists as long
-//! as the entry contains at least one of the resource's exports.
+//! Writing a resource adds its services to the partition's `exported-services` config entry. That entry alone decides what is exported. A
+//! resource disappears once the entry contains none of its exports.
 
 use crate::{
     codec::{self, extensible},
@@ -200,8 +200,8 @@ impl ExportSet {
 
     /// Reconciles the stored resources `rows` with an `entry` that a client has written.
     ///
-    /// A format 3 agent embeds the resources in the entry. With check-and-set, the embedded list is current and replaces `rows`. Otherwise
-    /// the list may be stale, so only newer resource versions are taken from it.
+    /// A format 3 agent embeds the resource list in the entry. A check-and-set write has a current list, which replaces `rows`. Any other
+    /// write may have a stale list, so only its newer resource versions are used.
     ///
     /// # Errors
     /// The resources inside the entry are damaged.

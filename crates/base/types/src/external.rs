@@ -37,7 +37,7 @@ pub enum ExternalOp {
     },
     /// Marks a batch of the partition's external checks as critical if no agent is left to run them.
     FailUnchecked,
-    /// Clears the record that the partition had checkers, so that its external checks are not marked critical for lack of a checker.
+    /// Forgets that the partition ever had checkers. Its external checks then keep their status instead of being marked critical.
     Release,
 }
 

@@ -1,8 +1,8 @@
 //! Version numbers of the storage and wire formats.
 //!
-//! The first release reads format 1, and each release that extends the format increments the number. Data declares the format that it
-//! needs: a command in [`Command::facts`](crate::command::Command::facts), a message in its first byte, a snapshot in its header.
-//! Data that uses no newer feature is always written as format 1, so that the first release can read it.
+//! The first release reads format 1, and each release that extends the format increments the number. A command declares the format that it
+//! needs in [`Command::facts`](crate::command::Command::facts), a message in its first byte, and a snapshot in its header. Data that uses
+//! no newer feature is always written as format 1, so that the first release can read it.
 
 /// The highest format that this program understands.
 pub const FORMAT: u8 = 5;
@@ -18,8 +18,8 @@ pub const TAG: &str = "fmt";
 /// The first bytes of every state snapshot. The format version follows as a little-endian `u16`.
 pub const SNAPSHOT_MAGIC: &[u8; 8] = b"PRAETOR\0";
 
-/// The rule set used to apply a command. A log must replay to the same state in every release, so corrected rules apply only to commands
-/// that opt in.
+/// The semantics under which a command is applied. Every release must replay a log to the same state, so a fix to these semantics applies
+/// only to commands that opt in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rules {
     /// The rules of formats 1 to 4.

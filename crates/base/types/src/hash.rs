@@ -10,7 +10,7 @@ pub fn fnv1a(bytes: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// FNV-1, the hash behind Consul's content hashes.
+/// Computes FNV-1, which Consul uses for content hashes.
 ///
 /// FNV-1 multiplies and then mixes in a byte, and FNV-1a does the reverse. So FNV-1 is FNV-1a with the input delayed by one byte.
 pub fn fnv1(bytes: impl IntoIterator<Item = u8>) -> u64 {

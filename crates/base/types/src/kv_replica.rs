@@ -54,7 +54,7 @@ pub enum ReplicaOp {
     Disable,
     /// Applies changes from the primary. Returns the new revision as `Number`.
     Apply {
-        /// The revision that the changes are based on. It fences a delayed write of an earlier leader.
+        /// The replica's revision when the changes were computed. It fences off a delayed write from an earlier leader.
         revision: u64,
         /// The changes.
         writes: Vec<ReplicaWrite>,

@@ -1,8 +1,8 @@
-//! The packed forms of formats 1 to 3.
+//! Compatibility encodings ("packed forms") for formats 1 to 3.
 //!
-//! These formats encode records by position, so each new field had to be packed into an existing field. All packing code is in this module.
-//! It runs when a message in these formats is encoded or decoded, and wherever a packed form was visible to clients or peers. The packed
-//! forms are frozen: a new field gets a tag instead.
+//! These formats encode records by position, so each new field had to be packed into an existing one. This module holds all packing code.
+//! It runs when a message in these formats is encoded or decoded, and in APIs through which earlier releases exposed a packed form to
+//! clients or peers. Do not add packed forms: give a new field a tag instead.
 
 pub(crate) mod ca;
 mod entry;

@@ -1,5 +1,4 @@
-//! Auth method and login requests. Any server handles them, by validating the method's configuration or calling its identity
-//! provider.
+//! Requests that validate an auth method's configuration or log in through its identity provider. Any server can handle them.
 
 use crate::{
     acl::{AclToken, AuthMethod, BindingRule},

@@ -118,7 +118,7 @@ impl Peering {
 pub struct PeeringSecrets {
     /// The single-use secret in the latest peering token. Acceptor only.
     pub establishment: SecretToken,
-    /// A stream secret that was issued in exchange for the establishment secret and is not yet used. Acceptor only.
+    /// Acceptor only: the stream secret issued in exchange for the establishment secret, until the dialer first uses it.
     pub pending: SecretToken,
     /// The current stream secret, with which the dialer authenticates its replication stream.
     pub active: SecretToken,
@@ -161,7 +161,7 @@ extensible! {
     packed in legacy
 }
 
-/// A peering write by the leader. A command with an `id` requires that peering to exist. Except for `Purge`, it must also be live.
+/// A peering write by the leader. A command with an `id` requires a live peering with that ID; for `Purge`, it need only exist.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PeeringCommand {
     /// Stores a peering on the acceptor, with a new establishment secret. An existing one keeps its ID, stream secrets and imports.
@@ -239,7 +239,7 @@ pub enum PeeringCommand {
         /// The peering's name.
         name: Str,
     },
-    /// Removes imported rows of a peering that is not live. When none are left, it removes a `Deleting` record and returns `Bool(true)`.
+    /// Removes a batch of an ended peering's imported rows. Once none remain, it returns `Bool(true)` and drops the record if `Deleting`.
     Purge {
         /// The peering's ID.
         id: Str,
@@ -348,7 +348,7 @@ pub enum PeeringOp {
         /// `host:port` to put in the token instead of the servers' addresses.
         external_addresses: Vec<Str>,
     },
-    /// Creates or renews a dialer's record and exchanges the token's secret. Returns `Done`.
+    /// Creates or renews a peering on the dialing side, and exchanges the token's secret for a stream secret. Returns `Done`.
     Establish {
         /// Local name of the peer.
         name: Str,

@@ -93,7 +93,7 @@ extensible! {
     packed in legacy
 }
 
-/// Where instances are looked up. An empty field is inherited from the query's service, and failing that takes its default.
+/// Where instances are looked up. An empty field is inherited from the query's service. If it is empty there too, the default applies.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Location {
     /// The partition.
@@ -289,8 +289,8 @@ impl PreparedQuery {
 pub enum ExecuteTarget {
     /// A query by id or name.
     Named(Str),
-    /// A query that another datacenter has already rendered; it does not fail over again. Held in encoded form, because a
-    /// `PreparedQuery` cannot be used as a key.
+    /// A failover query from another datacenter, with its template already rendered. It does not fail over again. The query stays encoded,
+    /// because a `PreparedQuery` cannot be used as a map key.
     Rendered(Vec<u8>),
     /// As `Rendered`, for a failover to another partition, which must export the service. Needs format 3.
     Exported {

@@ -18,8 +18,8 @@ pub type Tagged = BTreeMap<Str, ServiceAddress>;
 
 /// Validates the `given` ports, and sets `port` to the default port's number.
 ///
-/// Earlier releases expose named ports as tagged addresses. Such addresses are removed from `tagged`, and become the ports if `given` is
-/// empty.
+/// A client may write back the tagged addresses in which earlier releases show named ports. These addresses are removed from `tagged`, and
+/// supply the ports if `given` is empty.
 ///
 /// # Errors
 /// The first broken rule.

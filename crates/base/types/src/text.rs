@@ -71,8 +71,7 @@ fn utf8(bytes: &[u8]) -> Result<&str, NotText> {
     })
 }
 
-/// Decodes a PEM file, lossily if needed. Tools write subject and issuer names between the blocks in arbitrary encodings, and that
-/// text is ignored.
+/// Decodes a PEM file, lossily if needed. This is safe because only the ignored text between blocks can be in another encoding.
 pub fn pem(bytes: &[u8]) -> Cow<'_, str> {
     decode(bytes).unwrap_or_else(|_error| String::from_utf8_lossy(bytes))
 }
@@ -128,8 +127,8 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Parses an unsigned Go duration in stored, free-form configuration, such as `1h30m`. Unlike `api::duration`, it has no upper limit,
-/// because a stored CA lifetime may exceed 64 bits of nanoseconds.
+/// Parses an unsigned Go duration such as `1h30m` into nanoseconds. Unlike `api::duration`, it has no upper limit, because a stored CA
+/// lifetime may overflow 64 bits.
 pub fn duration_ns(text: &str) -> Option<f64> {
     let (mut rest, mut total) = (text, 0.0);
     if rest.is_empty() {

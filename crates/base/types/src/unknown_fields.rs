@@ -1,4 +1,4 @@
-//! Decides which unknown JSON fields are ignored. Clients of later Consul versions send their new fields even when they are unset.
+//! Decides which unknown JSON fields to ignore. Some must be, because newer Consul clients send new fields even when they are unset.
 
 use serde_json::Value;
 

@@ -66,7 +66,7 @@ impl Host {
         Ok(url)
     }
 
-    /// Reads a JSON document from Google's or Azure's API, which report errors alike.
+    /// Fetches a JSON document from Google's or Azure's API. Both use the same error format.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         url: &Url,
@@ -78,7 +78,7 @@ impl Host {
     }
 }
 
-/// Decodes the JSON response to `operation`. `message` is the JSON pointer to the provider's explanation in an error response.
+/// Decodes the JSON response to `operation`. `message` is the JSON pointer to the error text in a failure response.
 pub(crate) fn decode<T: DeserializeOwned>(
     operation: &str,
     status: u16,

@@ -46,7 +46,7 @@ pub struct Source {
     redacted: String,
     query: Result<Query, InvalidQuery>,
     addresses: Mutex<Vec<Address>>,
-    /// Keeps blocking work from piling up, since a timeout cannot cancel it.
+    /// Limits concurrent blocking work. A lookup timeout cannot cancel such work, so it would otherwise pile up.
     blocking: Arc<Semaphore>,
 }
 
@@ -105,7 +105,7 @@ impl Source {
     }
 }
 
-/// Removes credentials that a provider may echo. AWS quotes the whole request, including the session token, after the first line.
+/// Removes credentials that a provider may echo in an error. After the first line, AWS errors quote the request with its session token.
 fn sanitize(query: &Query, mut error: String) -> String {
     let secrets = match query {
         Query::Aws(aws) => vec![&aws.secret_access_key, &aws.session_token, &aws.access_key_id],

@@ -1,8 +1,8 @@
 //! Replication of policies, roles and global tokens.
 //!
-//! The secondary first compares per-bucket digests, then the per-row digests of mismatched buckets, and finally fetches the mismatched rows
-//! in pages. It stores no replication index, so elections and restores on either side need no special handling. A primary older than format
-//! 3 sends all rows.
+//! Rows are grouped into hash buckets. The secondary compares the buckets' digests, then the row digests in each mismatched bucket, and
+//! fetches the mismatched rows in pages. It stores no replication index, so elections and restores on either side need no special handling.
+//! A primary older than format 3 sends all rows.
 
 use crate::replicate::{ENTRY_BYTES, batches, encoded_size};
 use std::collections::BTreeMap;
@@ -200,10 +200,10 @@ impl AclReplicator<'_> {
     }
 }
 
-/// Builds the commands for these changes. A single command is used if the changes fit, so that replacing a token is atomic.
+/// Builds the Raft commands for `changes`. If everything fits, it uses a single command, so that replacing a token is atomic.
 ///
-/// Removals come first. Otherwise, on format 2 servers, a removal would drop the lookup entry for a name or secret that a new row has taken
-/// over.
+/// Removals come first, because a new row may reuse a removed row's name or secret. On format 2 servers, a later removal would drop the new
+/// row's lookup entry.
 fn commands(changes: AclReplica) -> Vec<Command> {
     fn part<R: serde::Serialize>(rows: Vec<R>, field: fn(&mut AclReplica) -> &mut Vec<R>) -> Vec<Command> {
         batches(rows, Vec::<()>::new(), |rows, _| {

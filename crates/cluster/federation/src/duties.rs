@@ -237,7 +237,7 @@ impl Duties {
         let mut sent: Option<(Vec<CheckServiceNode>, Instant)> = None;
         loop {
             let done = match gateways.next(&*self.deps.query).await {
-                // Compare even without a change, because the last write may not have replicated back.
+                // Try to publish even if the gateways are unchanged, because the last write may not have replicated back from the primary.
                 Ok(update) => {
                     let done = self.publish_once(update.response, &mut sent).await;
                     done.inspect_err(|_error| gateways.failed())

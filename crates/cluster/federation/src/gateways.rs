@@ -328,7 +328,7 @@ mod tests {
         );
         assert_eq!(known.to("dc3").len(), 4);
         assert_eq!(shown(&known.to("dc3"))[2], "primary 198.51.100.1:443");
-        // Gateways missing from the states are dropped, and configured ones are kept.
+        // Gateways that no federation state lists are dropped, unless they are in the configuration.
         assert_eq!(known.with_states(&[]), fresh);
     }
 

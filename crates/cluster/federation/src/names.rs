@@ -1,8 +1,8 @@
 //! Synthetic server addresses.
 //!
-//! Datacenters federated through gateways may have overlapping private networks, so only the name identifies a remote server. Gossip
-//! and the connection pool identify members by address, so each server gets an address derived from its name, in an unrouted unique
-//! local prefix (RFC 4193).
+//! Datacenters federated through gateways may have overlapping private networks, so a remote server's real address is not unique. Gossip
+//! and the connection pool need unique addresses. Each server therefore gets one derived from its name, in an unrouted unique local prefix
+//! (RFC 4193).
 
 use crate::dial::Target;
 use arc_swap::ArcSwap;
@@ -36,7 +36,7 @@ pub(crate) fn is_synthetic(addr: SocketAddr) -> bool {
     matches!(addr.ip(), IpAddr::V6(ip) if ip.octets().starts_with(&PREFIX))
 }
 
-/// Splits `node.datacenter`. Neither part may contain a dot in a federation through gateways.
+/// Splits a WAN member name, `node.datacenter`. With federation through mesh gateways, neither part may contain a dot.
 pub fn split(name: &str) -> Option<(&str, &str)> {
     let (node, datacenter) = name.split_once('.')?;
     (!node.is_empty() && !datacenter.is_empty() && !datacenter.contains('.')).then_some((node, datacenter))

@@ -1,4 +1,4 @@
-//! The WAN pool's transport: sockets for the local datacenter and mesh gateway tunnels for all others, transparently to gossip.
+//! The WAN gossip pool's transport. It uses sockets within the local datacenter, and mesh gateway tunnels to all other datacenters.
 
 use crate::{
     dial::{Dialer, Target},

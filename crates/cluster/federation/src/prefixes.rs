@@ -28,7 +28,7 @@ const PACE: Pace = Pace {
     pause_max: Duration::from_secs(10),
     gap: Duration::from_millis(20),
 };
-/// Interval for storing an idle prefix's position, from which the next leader computes the lag.
+/// How often an idle prefix's replication position is stored. The next leader computes the replication lag from that position.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The replication task of one prefix, which stops when this is dropped.
@@ -154,7 +154,7 @@ impl Replicator {
     /// Waits for changes to the KV prefix in the primary datacenter and applies them locally. Returns the primary's index.
     async fn sync(&mut self) -> Result<u64, RequestError> {
         if self.query.since == 0 {
-            // Read the revision before querying the primary, so that an older listing cannot replace a newer one.
+            // Read the local revision before querying the primary. It fences the write, so a stale listing cannot replace a newer one.
             self.row.revision = self.stored_revision().await?;
         }
         let datacenter = Some(self.settings.primary.clone());

@@ -46,7 +46,7 @@ impl Kind {
         }
     }
 
-    /// Returns the query to watch in the primary: all rows, or their digests for ACLs. For keys, it lists the local prefixes.
+    /// Returns the query to watch. It reads the primary's rows, or their digests for ACLs. For `Keys`, it lists the local replica prefixes.
     pub fn query(self) -> Query {
         match self {
             Self::ConfigEntries => Query::AllConfigEntries,
@@ -57,8 +57,8 @@ impl Kind {
         }
     }
 
-    /// Returns the commands that make `local` equal to `remote`. `None` if a result has the wrong type, and for ACLs and namespaces,
-    /// which have their own replicators.
+    /// Returns the commands that make `local` equal to `remote`, for config entries and federation states. Returns `None` for other kinds,
+    /// which have their own replicators, and for results of the wrong type.
     pub fn plan(self, local: &QueryResult, remote: &QueryResult) -> Option<Vec<Command>> {
         match (self, local, remote) {
             (Self::ConfigEntries, QueryResult::ConfigEntries(local), QueryResult::ConfigEntries(remote)) => {
@@ -88,8 +88,8 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
         .map(|(_, e)| ConfigEntry::clone(e))
         .collect();
     let delete: Vec<_> = ours.keys().filter(|place| !theirs.contains_key(*place)).cloned().collect();
-    // The leader rejects the `*/*` intentions entry while an older server is present. Keep the entries that emulate `*/*` until that entry
-    // is stored.
+    // Change the per-namespace entries that emulate the `*/*` intentions entry only after `*/*` itself is stored. The leader rejects `*/*`
+    // while an older server is present.
     let (wildcards, set): (Vec<_>, Vec<_>) = set.into_iter().partition(ConfigEntry::is_for_all_namespaces);
     let stands_in = |place: &(Tenancy, EntryKey)| {
         wildcards.iter().any(|wildcard| wildcard.tenancy.covers(&place.0) && wildcard.key() == place.1)
@@ -98,7 +98,7 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     let (set_last, set): (Vec<_>, Vec<_>) =
         set.into_iter().partition(|e| stands_in(&(e.tenancy.clone(), e.key())));
     let (delete_last, delete) = delete.into_iter().partition(stands_in);
-    // Write request limits last and separately: they are rejected while an older server is present, and must not block other entries.
+    // Write request limits in their own commands. They are rejected while an older server is present, which must not block other entries.
     let (limits, set): (_, Vec<_>) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
     let (gateways, set) = set.into_iter().partition(|e| e.enforcing_format().is_some());
     let command = |set, delete| Command::ReplicateConfigEntries { set, delete };

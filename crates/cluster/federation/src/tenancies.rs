@@ -86,15 +86,15 @@ fn plan(local: &QueryResult, remote: &QueryResult) -> Option<Vec<Command>> {
     }))
 }
 
-/// Replicates partitions and namespaces. It is also the [`Writer`] for other replicated rows, so that it can fetch a row's namespace before
-/// the row is written.
+/// Replicates partitions and namespaces. Other replicators write through it as their [`Writer`], so that it can replicate a missing
+/// namespace before a row in that namespace is written.
 pub(crate) struct TenancyReplicator {
     query: Arc<dyn Reader>,
     submit: Arc<dyn Writer>,
     primary: DatacenterName,
     token: SecretToken,
-    /// Whether the last round requested removals, which take effect only once a tenancy is empty. The lock serializes rounds, so that
-    /// a stale response cannot undo a newer one.
+    /// Whether the last round requested the removal of a partition or namespace, which takes effect only once it is empty. The lock also
+    /// serializes rounds, so that a stale response cannot undo a newer one.
     removing: Mutex<bool>,
 }
 
@@ -135,8 +135,8 @@ impl TenancyReplicator {
         local.is_none_or(|local| !tenancies.iter().all(|tenancy| local.has(tenancy)))
     }
 
-    /// Syncs, ignoring errors so that other replication, such as a token revocation, is not delayed. The regular replication round reports
-    /// the errors.
+    /// Like `sync`, but only logs errors, so that they cannot hold up other replication such as a token revocation. The regular replication
+    /// round reports them.
     async fn try_sync(&self) {
         if let Err(error) = self.sync().await {
             tracing::debug!(%error, "failed to replicate partitions and namespaces along with their contents");

@@ -19,10 +19,10 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// Time after which a failed server counts as dead. This allows for a restart, since a removed server must wait out the stabilization time
-/// before it votes again.
+/// Time after which a failed server counts as dead. It is long enough for a restart, because a removed server must wait out the
+/// stabilization time before it votes again.
 const FAILED_GRACE: Duration = Duration::from_secs(20);
-/// How long a server may be absent from gossip before it counts as dead. The member list is incomplete after a restart.
+/// How long a server may be absent from gossip before it counts as dead. This gives a restarted leader time to learn all members.
 const ABSENT_GRACE: Duration = Duration::from_secs(60);
 /// Time for the servers of a new cluster to sync their node metadata.
 const METADATA_GRACE: Duration = Duration::from_secs(30);
@@ -54,7 +54,7 @@ pub enum Action {
     Transfer(ServerId),
 }
 
-/// Omits the server, which the log line has in a separate field.
+/// Describes the action for the log. The server is omitted, because it is logged as a separate field.
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -96,7 +96,7 @@ pub struct MembershipView<'a> {
     pub datacenter: &'a DatacenterName,
     /// The autopilot configuration.
     pub config: &'a AutopilotConfig,
-    /// Below this number of voters, a healthy server is promoted without the stabilization time.
+    /// While there are fewer voters than this, a healthy server is promoted without waiting for the stabilization time.
     pub bootstrap_expect: u32,
     /// Node metadata of the servers, by name. Only used if `config` sets a zone or version tag.
     pub metadata: &'a BTreeMap<Str, BTreeMap<Str, Str>>,
@@ -189,7 +189,7 @@ pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now
 /// The planned voter changes and the upgrade status.
 pub(crate) struct Votes {
     plan: zones::Plan,
-    /// Stable non-voters that the plan leaves unpromoted while every voter is alive.
+    /// Stable non-voters that the plan does not promote. Empty if any voter is down.
     held_back: Vec<ServerId>,
     pub status: UpgradeStatus,
     pub target: Version,
@@ -240,7 +240,8 @@ pub(crate) fn votes(
         (UpgradeStatus::Disabled, zones::plan(&candidates, view.own_id))
     } else {
         let configured = view.bootstrap_expect.max(view.config.min_quorum) as usize;
-        // While one of three servers is down for an upgrade, do not mistake the other two for a single server and its replacement.
+        // With three or more servers in gossip, require three voters. Otherwise, while one is down, the rest could look like a one-server
+        // cluster and its replacement.
         let observed = if gossip.len() >= upgrade::TOLERANT { upgrade::TOLERANT } else { 0 };
         let has_vacancy = gossip.values().any(|seen| !is_alive(seen.status));
         upgrade::plan(&candidates, view.own_id, configured.max(observed), has_vacancy)
@@ -269,8 +270,8 @@ fn demotion(
     enough.then_some(Action::Demote(id))
 }
 
-/// Returns the names of server `id` and another server, if both are in bootstrap mode. Each has then formed its own cluster, so adding
-/// server `id` would overwrite its data.
+/// If server `id` and another server are both in bootstrap mode, returns their names. Each has formed its own cluster, so adding server
+/// `id` would overwrite its data.
 fn bootstrap_rival(view: &MembershipView<'_>, id: ServerId) -> Option<(Str, Str)> {
     let alone = || {
         let servers = view.members.iter().filter_map(Member::server);
@@ -338,7 +339,7 @@ fn removal(
         return Some(Action::Remove(left.id, RemoveReason::Left));
     }
     let voters = view.servers.iter().filter(|s| s.voter).count();
-    // Count recently failed voters too, because the live voters must form a quorum to commit the removal.
+    // A removal can commit only if the live voters form a quorum. Count every voter that is down, even one that failed only recently.
     let lost = others().filter(|s| s.voter && !status(s).is_some_and(is_alive)).count();
     let decidable = lost <= voters.saturating_sub(1) / 2;
     // A server cannot return once another live server has its address, so remove it even if dead server cleanup is off.

@@ -45,8 +45,8 @@ impl<'a> Claims<'a> {
         Self { names, ids }
     }
 
-    /// Returns the member that owns the node `name`. Among live members, the member already in the catalog wins. Otherwise a new leader,
-    /// whose member list may be in a different order, could reassign the node.
+    /// Returns the member that owns the node `name`. Among live members, the one already in the catalog wins. This keeps a new leader,
+    /// whose member list may be in a different order, from reassigning the node.
     fn holder(&self, name: &str, rows: &NodeState) -> Option<&'a Member> {
         let node_id = row_id(rows);
         // `max_by_key` returns the last maximum, so reverse to break ties in favor of the first member.
@@ -65,7 +65,7 @@ impl<'a> Claims<'a> {
         named.filter(move |m| *fold(&m.name) != *name)
     }
 
-    /// Returns the new, case-folded names of renamed `nodes`. A rename shows as a live member with a dead or reaped member's node ID.
+    /// Returns the new, case-folded names of those `nodes` that were renamed. A node was renamed if a live member now has its node ID.
     pub(crate) fn new_names(&self, nodes: &BTreeMap<Str, Gone>) -> Vec<Str> {
         let mut new_names = Vec::new();
         for (name, gone) in nodes {
@@ -84,7 +84,7 @@ impl<'a> Claims<'a> {
         holder.into_iter().flat_map(|m| self.others(m.tag("id"), name)).collect()
     }
 
-    /// Plans the write for the node with the case-folded `name` and catalog `rows`. `twins` are the rows of [`Self::twins`].
+    /// Plans the write for node `name` (case-folded), given its catalog `rows`. `twins` holds the catalog rows of [`Self::twins`].
     pub(crate) fn plan(
         &self,
         name: &str,
@@ -117,7 +117,7 @@ impl<'a> Claims<'a> {
         ours.then(|| plan_member(member, rows, datacenter, own_node)).flatten()
     }
 
-    /// Whether the node's agent is alive under another name, to which its rows will move.
+    /// Whether the node's agent is alive under another name. The node's catalog rows will then move to that name.
     fn is_renamed(&self, name: &str, rows: &NodeState) -> bool {
         self.others(row_id(rows), name).next().is_some()
     }
@@ -131,8 +131,8 @@ pub(crate) fn is_live(member: &Member) -> bool {
     matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving)
 }
 
-/// Filters cloned servers out of the pool for autopilot, or returns `None` if there are no clones. If live servers share a node ID, only
-/// the server in the Raft configuration is kept, because a clone would vote with a different log.
+/// Returns `pool` without cloned servers, or `None` if it has none. Among live servers that share a node ID, only the one in the Raft
+/// configuration is kept. Autopilot must not add a clone, which would vote with a different log.
 pub(crate) fn without_clones(pool: &[Member], servers: &[RaftServer]) -> Option<Vec<Member>> {
     let mut chosen: BTreeMap<u128, &Member> = BTreeMap::new();
     let mut cloned = false;

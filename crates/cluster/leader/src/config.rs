@@ -12,14 +12,14 @@ pub struct LeaderConfig {
     pub node_name: Str,
     /// Interval between full reconciliations of members and catalog.
     pub reconcile_interval: Duration,
-    /// Minimum time for which a node that gossip does not know stays in the catalog.
+    /// Minimum time for which a node stays in the catalog when no gossip member matches it.
     pub unknown_node_grace_period: Duration,
     /// Interval between autopilot passes.
     pub autopilot_interval: Duration,
     /// Age at which tombstones are removed.
     pub tombstone_ttl: Duration,
-    /// Number of servers that the cluster was formed with (`bootstrap_expect`, 1 with `bootstrap`): up to that many become
-    /// voters without the stabilization time.
+    /// The initial number of servers: `bootstrap_expect`, or 1 with `bootstrap`. Up to this many servers become voters without waiting for
+    /// the stabilization time.
     pub bootstrap_expect: u32,
     /// Autopilot's settings, stored if the cluster has none yet.
     pub autopilot: AutopilotConfig,

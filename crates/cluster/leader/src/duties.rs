@@ -75,7 +75,7 @@ impl<R> Duties<'_, R> {
         Ok(self.submit.submit(None, &self.config.token, command).await?)
     }
 
-    /// Reads the local state, which the barrier write in [`Self::establish`] has brought up to the start of the term.
+    /// Reads the local state. The barrier write in [`Self::establish`] ensures that it includes all writes of earlier terms.
     async fn read(&self, query: Query) -> Result<QueryResult, Halt> {
         let options = QueryOptions {
             consistency: Consistency::Stale,

@@ -18,7 +18,7 @@ use types::{
 const KEYS_MAX: u32 = 4096;
 /// A session expires after this multiple of its TTL without a renewal.
 const TTL_MULTIPLIER: u32 = 2;
-/// Interval for persisting the log clock while any key has a TTL. After a restart, the clock resumes from the persisted value.
+/// How often the clock for key TTLs is written to the log while any key has a TTL. After a restart, it resumes from that value.
 const CHECKPOINT: Duration = Duration::from_secs(30);
 /// Delay before retrying a failed write.
 const RETRY: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ impl Expiry<'_> {
         loop {
             if let Err(error) = self.watch(&mut timers).await {
                 tracing::warn!(%error, "failed to expire sessions and keys, trying again");
-                // Sessions that could not be destroyed stay valid, and may be renewed again.
+                // Clear the expiry marks, so that sessions that could not be destroyed can be renewed again.
                 self.renewals.retain(|tenancy, id| timers.has(tenancy, id));
                 sleep(RETRY).await;
             }

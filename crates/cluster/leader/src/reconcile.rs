@@ -104,7 +104,7 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
         ops.push(TxnOp::Node { verb: RowVerb::Set, node: Box::new(node) });
     }
     if member.server().is_none() {
-        // Remove a former server's `consul` service. Its metadata distinguishes it from a `consul` service registered by the client agent.
+        // Remove a former server's `consul` service. Only a server's has `raft_version` metadata, so a client's own service is kept.
         let is_server_service = |s: &NodeService| {
             s.id.as_str() == SERVER_SERVICE
                 && s.meta.as_ref().is_some_and(|meta| meta.contains_key("raft_version"))

@@ -31,8 +31,8 @@ pub struct ServerFacts {
     pub last_index: u64,
 }
 
-/// Evaluates server health as the next autopilot pass would. `now_ms` is the monotonic time of `stability`, and `unix_ms` the
-/// corresponding wall time.
+/// Evaluates server health as the next autopilot pass would. `now_ms` is the current time on the monotonic clock that `stability` uses, and
+/// `unix_ms` is the wall-clock time.
 pub fn report(
     view: &MembershipView<'_>,
     mut facts: Vec<ServerFacts>,
@@ -45,7 +45,7 @@ pub fn report(
     let mut zones: BTreeMap<Str, ZoneReport> = BTreeMap::new();
     let mut zones_with_voter: BTreeSet<Str> = BTreeSet::new();
     let zone_of = zones_of(view);
-    // The first voter of a zone becomes its zone voter, so sort the leader first, then healthy servers.
+    // Only the first voter of each zone is reported as its zone voter, so sort the leader first, then healthy servers.
     facts.sort_by_key(|f| (f.id != view.own_id, !is_healthy(view, &gossip, f.id)));
     for server in facts {
         let id = Str::from(uuid::Uuid::from_u128(server.id).to_string());

@@ -110,7 +110,7 @@ impl Stability {
         }
     }
 
-    /// Records that a stable server has no vacant voter slot to fill, regardless of its earlier role.
+    /// Records that autopilot is withholding a stable server's promotion, so that it no longer counts as filling a vacant voter slot.
     pub(crate) fn mark_held_back(&mut self, id: ServerId) {
         self.fills_vacancy.insert(id, false);
     }

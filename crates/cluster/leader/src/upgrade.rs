@@ -75,8 +75,8 @@ pub(crate) fn plan(
     let available = votes_of(new.iter().filter(|c| c.alive && (c.voter || c.ready)));
     // Include already demoted servers, so that the required number of new voters does not fall during the upgrade.
     let replaced = votes_of(old.iter());
-    // In an in-place upgrade of five servers, the first three must not demote the other two. A new leader has seen no promotions, so it
-    // recognizes a replacement by an even server count: an old set and a new set, each of odd size.
+    // Tell a replacement from an in-place upgrade, in which the first three of five servers must not demote the other two. A new leader has
+    // seen no promotions, so it relies on the server count: an old and a new set, each of odd size, add up to an even number.
     let has_two_sets =
         (votes_of(new.iter()) + replaced).is_multiple_of(2) && !(has_vacancy && new.iter().all(|c| c.voter));
     let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_two_sets;
@@ -104,8 +104,8 @@ pub(crate) fn plan(
     (status, plan)
 }
 
-/// Does not promote servers whose version differs from the majority of voters, unless a voter is missing. That exception keeps a rolling
-/// restart from shrinking the quorum.
+/// Withholds promotion from servers whose version differs from that of most voters. They are still promoted to replace a missing voter, so
+/// that a rolling restart does not shrink the quorum.
 fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize) -> Plan {
     let mut plan = zones::plan(candidates, leader);
     // With redundancy zones, no promotion needs to be held back: a server is promoted only if its zone has no voter.

@@ -1,4 +1,4 @@
-//! Tracks the servers' gossip tags: the format that each supports, and whether its default intention policy is deny.
+//! Tracks two properties that each server gossips: the format version that it supports, and whether its default intention policy is deny.
 
 use crate::{
     Settings,
@@ -35,7 +35,8 @@ struct ServerState {
 }
 
 impl ServerState {
-    /// Whether this server is too old for writes in `format`, and so blocks them. A server that has stopped applying the log never blocks.
+    /// Whether this server blocks writes in `format` by being too old to apply them. A server that has stopped applying the log blocks
+    /// none.
     fn holds_back(&self, format: u8) -> bool {
         self.format < format && !self.stopped
     }
@@ -71,8 +72,8 @@ impl Formats {
         }
     }
 
-    /// Returns an error message if one of the servers `ids` cannot apply a write in `format`. A server never seen in gossip is
-    /// assumed to have the oldest format.
+    /// Returns an error message if one of the servers `ids` cannot apply a write in `format`. A server never seen in gossip also causes an
+    /// error, because its format is unknown.
     pub fn refuse(&self, format: u8, mut ids: impl Iterator<Item = (u128, Str)>) -> Option<Str> {
         // Do not hold the lock while `ids` advances, because it may call `knows`.
         ids.find_map(|(id, name)| match self.0.lock().get(&id) {
@@ -121,8 +122,8 @@ pub fn shown(mut member: Member) -> Member {
     member
 }
 
-/// Keeps `formats` in sync with gossip, and advertises when this server stops at a log entry in a newer format. The returned receiver
-/// reports whether any server's default intention policy is deny.
+/// Keeps `formats` in sync with gossip. Also gossips whether this server has stopped at a log entry that is too new for it. The returned
+/// receiver reports whether any server's default intention policy is deny.
 pub fn follow(
     settings: &Settings,
     members: &Members,

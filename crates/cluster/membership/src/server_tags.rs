@@ -17,8 +17,8 @@ fn identity(member: &Member) -> Option<Identity> {
     Identity::from_tag(member.tag(IDENTITY_TAG))
 }
 
-/// Returns the servers in `members`, except servers excluded by a quorum recovery. The exclusion holds even while the recovered server is
-/// down.
+/// Returns the servers in `members`, except those that a quorum recovery left out. They stay excluded even while the server that ran the
+/// recovery is down.
 pub(crate) fn usable(members: &[Member]) -> Vec<ServerInfo> {
     let identities: Vec<_> = members.iter().filter_map(identity).collect();
     let is_left_out =

@@ -23,10 +23,10 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The dialer's HTTP/2 keepalive. Consul's servers drop a client that pings more often than every 15 s.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(10) };
-/// Retry window of a secret exchange. One window is spent on the local gateways, then a second window on all addresses.
+/// How long each phase of a secret exchange retries. The first phase uses only the local gateways, and the second uses all addresses.
 const EXCHANGE_WINDOW: Duration = Duration::from_secs(3);
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(150);
-/// Timeout of a secret exchange. Two exchanges fit within the timeout of a request to the leader.
+/// Timeout of a secret exchange. It is short enough for two exchanges to fit within the timeout of a request to the leader.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(13);
 
 async fn connect(context: &Context, peering: &Peering, address: &str) -> Result<Client, Failure> {
@@ -89,7 +89,7 @@ pub(crate) struct Opened {
     /// The gRPC client that owns the connection.
     pub client: Client,
     pub stream: Stream,
-    /// The acceptor's first message. `Open` has no acknowledgement, but an acceptor subscribes immediately.
+    /// The acceptor's first message. Its arrival confirms the stream, because `Open` has no explicit acknowledgement.
     pub first_message: Bytes,
     /// Index of the address that succeeded.
     pub position: usize,

@@ -1,8 +1,8 @@
-//! Cluster peering: the gRPC service, the dialer and the leader's streams. The protocol's rules are in `peering`.
+//! Cluster peering I/O: the gRPC service, the dialer and the leader's streams. The protocol logic is in `peering`.
 //!
-//! While a server leads, `manager` runs one task per peering (`worker`), which dials or accepts, runs one `session` at a time, and
-//! removes the imported rows once the peering ends. `service` authenticates incoming calls, and `operations` serves the HTTP API.
-//! It does not check ACLs: `rpc` has authorized every request to [`Peerings::handle`].
+//! On the leader, `manager` runs one `worker` task per peering. A worker dials or accepts, runs one `session` at a time, and removes the
+//! imported rows once the peering ends. `service` authenticates incoming calls, and `operations` serves the HTTP API. This crate checks no
+//! ACLs, because `rpc` authorizes every request to [`Peerings::handle`].
 
 mod context;
 mod dial;

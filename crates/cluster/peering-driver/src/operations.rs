@@ -33,7 +33,7 @@ pub(crate) async fn handle(
         }
         PeeringOp::Establish { name, token, meta } => {
             let local = local_part(context, partition, name, meta)?;
-            // Run in a separate task, so that cancelling the request cannot lose the stream secret or skip rolling back the peering
+            // Run in a separate task. A cancelled request could otherwise lose the stream secret, or skip the rollback of the peering
             // record.
             let (shared, (done, result)) = (context.clone(), oneshot::channel());
             context.deps.tasks.spawn_cancellable("establish peering", async move {
@@ -154,7 +154,7 @@ async fn establish(context: &Context, local: Peering, token: &SecretToken) -> Re
             context.submit(dial(&peering)).await?;
             exchange().await
         }
-        // Verify the new token before overwriting a working peering, unless the gateways need the new record to reach the peer.
+        // Try the new token before overwriting a working peering. Store the new record first only if the gateways need its route.
         Some(working) => match exchange().await {
             Err(Failure::Network(_) | Failure::Tls(_)) if needs_route(context, working, &peering) => {
                 context.submit(dial(&peering)).await?;

@@ -89,7 +89,7 @@ impl PeerStream {
         Self { context, waiting: Arc::default(), refused }
     }
 
-    /// Runs the unauthenticated part of a gRPC call. If too many calls await authentication, newer ones evict it.
+    /// Runs the unauthenticated part of a gRPC call. The call fails if newer ones push it out of the limited set awaiting authentication.
     pub async fn admit<T>(&self, call: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         if !self.context.config.enabled {
             return Err(Failure::Disabled);

@@ -28,9 +28,9 @@ use types::{
 
 /// Maximum bytes of received resources queued for the importer. A larger resource is admitted only into an empty queue.
 const QUEUE_BYTES: usize = 8 << 20;
-/// Timeout for exporting the changes of one state version, which stays in memory meanwhile.
+/// Timeout for one export pass. It bounds how long the pass keeps a version of the state in memory.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long to wait for the peer to read `Terminated`, or to deliver the status of a call that it has ended.
+/// How long a closing stream waits for the peer to read `Terminated`, or for the peer's final gRPC status.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The shortest pause between exports that is worth sleeping for; shorter ones are skipped.
 const EXPORT_PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -129,7 +129,7 @@ impl Session<'_> {
         Err(Failure::NotReading)
     }
 
-    /// Returns the reason to end the stream, if the stored peering or its secret requires that.
+    /// Returns why the stream must end, if the peering was deleted or terminated or `secret` is no longer current.
     fn check_record(&self, secret: &SecretToken) -> Option<Result<Deleted, Failure>> {
         let store = self.context.store();
         match store.peering(&self.link.id).map(|peering| peering.state) {

@@ -29,7 +29,7 @@ use types::{
 const PURGE_BATCH: u32 = 1000;
 /// Pause after a failed purge.
 const PURGE_RETRY: Duration = Duration::from_secs(1);
-/// A new stream may replace the current stream once that has had no heartbeat for this long.
+/// How long the current stream must go without a heartbeat before a new stream with the same secret may replace it.
 const TAKEOVER_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_secs(5));
 /// How long a stream must stay open for the reconnect backoff to be reset.
 const STABLE_AFTER: Duration = Duration::from_secs(5);

@@ -43,9 +43,9 @@ pub fn topics(store: &Store) -> Vec<Topic> {
     topics
 }
 
-/// Where peers dial this cluster: the gateways' WAN addresses, or else `servers`.
+/// Returns the addresses at which peers dial this cluster: the mesh gateways' WAN addresses, or else `servers`.
 ///
-/// Unhealthy gateways are included, because a peer keeps the list while it is disconnected.
+/// Unhealthy gateways are included, because a disconnected peer gets no update when they recover.
 pub fn advertised(store: &Store, servers: &[Str]) -> Vec<Str> {
     let mut addresses = match through_gateways(store) {
         true => gateways(store).iter().filter_map(|row| gateway_address(row, true)).collect(),

@@ -102,7 +102,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The gRPC code for the peer. Consul retries quickly only after `FAILED_PRECONDITION`.
+    /// Returns the gRPC status code to send to the peer. Consul retries quickly only after `FAILED_PRECONDITION`.
     pub fn code(&self) -> i32 {
         match self {
             Self::Disabled | Self::NotLeader => code::FAILED_PRECONDITION,

@@ -1,7 +1,8 @@
 //! Decides what to send to a peer.
 //!
-//! [`Exporter::refresh`] compares topic indexes to find the resources that may have changed, and [`Exporter::next_batch`] encodes them
-//! from the same version of the state. Only a digest of each sent resource is kept, which suppresses changes that the peer cannot see.
+//! [`Exporter::refresh`] compares state store indexes to find the resources that may have changed. [`Exporter::next_batch`] encodes them
+//! from the same version of the state. The exporter keeps a digest of each sent resource, and does not resend a resource whose encoding is
+//! unchanged.
 
 use crate::{
     addresses,
@@ -162,7 +163,7 @@ impl Exporter {
                 mesh_changed =
                     self.chains.changed(store) | (self.gateways.changed(store) && self.read_gateways(store));
             }
-            // A name with the sidecar suffix would collide with a synthetic sidecar.
+            // Skip services whose names end in the sidecar suffix, because they would collide with the synthetic sidecars.
             for (name, service) in
                 self.services.iter_mut().filter(|(name, _)| !name.ends_with(SIDECAR_SUFFIX))
             {
@@ -303,7 +304,7 @@ impl Exporter {
         let gateway =
             Identity::MeshGateway { partition: tenancy.partition().into(), datacenter: datacenter.into() };
         let mut ids = vec![own.clone(), SpiffeId { who: gateway, ..own }];
-        // The mesh gateway terminates HTTP but passes TCP through, so with TCP the peer may see the SPIFFE ID of a redirect's target.
+        // With TCP, the mesh gateway passes TLS through, so the peer may see the certificate of a redirect's target. Add the targets' IDs.
         if !service_config::is_http(&chain.protocol) {
             let targets = chain.nodes.values().filter_map(|node| match node {
                 chain::Node::Resolver(resolver) => chain.targets.get(&resolver.target),

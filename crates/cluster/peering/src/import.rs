@@ -1,10 +1,10 @@
-//! Turns the resources of a peer into the fewest writes.
+//! Turns the resources received from a peer into as few Raft writes as possible.
 //!
-//! Resources are handled in order, with two exceptions. A service is skipped if a newer version is already queued. The first trust
-//! bundle goes ahead of the rest, and a sidecar waits for it.
+//! Resources are handled in order, with two exceptions. A service is skipped if a newer version is already queued. The first trust bundle
+//! is imported ahead of the queue, because sidecars cannot be imported without it.
 //!
-//! An invalid or excess instance is left out and its stored row removed, so that its last known health does not linger. The other
-//! instances of the service are imported.
+//! An instance that is invalid or over a limit is skipped, and the rest of its service is imported. Its stored row is removed, so that its
+//! last known health does not linger.
 
 mod batch;
 mod diff;

@@ -149,7 +149,7 @@ impl From<&Remote> for RemoteInfo {
 }
 
 impl From<RemoteInfo> for Remote {
-    /// The values are only displayed, so they are sanitized rather than rejected.
+    /// Converts the peer's description of itself. The values are only displayed, so they are sanitized rather than rejected.
     fn from(remote: RemoteInfo) -> Self {
         let text = |text: &str| Str::from(crate::error::excerpt(text));
         let locality = |l: Locality| record::Locality { region: text(&l.region), zone: text(&l.zone) };

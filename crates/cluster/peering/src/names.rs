@@ -53,7 +53,8 @@ fn split_qualified(text: &str) -> Option<(&str, &str)> {
     (owner_name("", partition).is_ok() && owner_name("", namespace).is_ok()).then_some((namespace, name))
 }
 
-/// A local service's name on the wire. In the default namespace the name is unqualified, unless it would parse as a qualified name.
+/// Returns the name under which a local service is sent to peers: `partition/namespace/name`. In the default namespace it is just `name`,
+/// unless that would parse as a qualified name.
 pub(crate) fn wire_name(tenancy: &Tenancy, name: &str) -> Str {
     if tenancy.namespace() == DEFAULT && split_qualified(name).is_none() {
         return Str::new(name);

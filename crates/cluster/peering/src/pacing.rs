@@ -3,7 +3,7 @@
 use poll::Backoff;
 use std::time::Duration;
 
-/// Number of fast retries after reaching a follower. Behind a gateway, each connection reaches a random server.
+/// Number of fast retries after reaching a follower. Behind a gateway, retrying is the only way to find the peer's leader.
 const FAST_ROUNDS: u32 = 8;
 const FAST_BACKOFF: Backoff = Backoff::new(Duration::from_millis(8), Duration::from_secs(2));
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
@@ -68,7 +68,7 @@ pub struct Rates {
     pub streams: Rate,
     /// Limits the bytes received from the peer.
     pub received_bytes: Rate,
-    /// Raft writes. Resources that arrive while a write is delayed are batched.
+    /// Limits the Raft writes of imports. Resources that arrive while a write is delayed are batched.
     pub writes: Rate,
     /// Limits the estimated bytes of imported rows written to Raft.
     pub written_bytes: Rate,

@@ -38,10 +38,10 @@ fn worse(so_far: Option<&'static str>, next: &str) -> Option<&'static str> {
     })
 }
 
-/// The worst status of an instance's checks, if it has any.
+/// Returns the worst status of an instance's checks, if it has any.
 ///
-/// Maintenance is exported as `critical`. Consul exports the status `maintenance`, but an importing Consul keeps instances with that status
-/// in DNS answers.
+/// Unlike Consul, this exports maintenance as `critical`. An importing Consul would keep an instance with the status `maintenance` in its
+/// DNS answers.
 pub(crate) fn worst_status(row: &CheckServiceNode) -> Option<&'static str> {
     row.checks.iter().fold(None, |so_far, check| worse(so_far, &check.status))
 }
@@ -118,7 +118,7 @@ pub(crate) fn decode_bundle(bytes: &[u8]) -> Result<TrustBundle, Refusal> {
     })
 }
 
-/// Checks that each root is nothing but certificates. Envoy rejects a listener if one block of any peer's roots is malformed.
+/// Checks that each root's PEM contains only certificates. One malformed block from any peer would make Envoy reject the listener.
 pub(crate) fn check_roots(roots: &[Str]) -> Result<(), Refusal> {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";

@@ -154,12 +154,12 @@ impl Token {
         }
         check_addresses(&self.addresses)?;
         check_addresses(&self.manual_addresses)?;
-        // Require CA roots. Consul dials in plaintext if a token has none, but that would expose the secrets.
+        // Require CA roots. Consul dials in plaintext if a token has none, but that would expose the peering secrets.
         check_roots(&self.roots).map_err(|why| format!("peering token CA value is invalid: {why}"))?;
         let problem = if self.server_name.is_empty() {
             "server name value is empty"
         } else if server_trust_domain(&self.server_name).is_none() {
-            // Local gateways route on this name, so it must not match a service's SNI.
+            // Local mesh gateways route by this name. Requiring the peering form keeps it from matching a service's SNI.
             "server name must have the form server.<datacenter>.peering.<trust domain>"
         } else if self.peer_id.is_empty() {
             "peer ID value is empty"

@@ -1,7 +1,7 @@
-//! Protobuf fields, read and written in place.
+//! Reads and writes protobuf fields without intermediate structs.
 //!
-//! Resources bypass generated structs for two reasons. Decoding a repeated field allocates before any limit can be checked, up to a
-//! hundred times the input. And a service is sent whole for every change, so copying its rows would dominate the latency.
+//! Resources bypass generated structs for two reasons. First, decoding a repeated field can allocate a hundred times the input before any
+//! limit is checked. Second, a service is sent whole for every change, so copying its rows would dominate the latency.
 
 use crate::error::Refusal;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::oneshot, time::Instant};
 use types::RequestError;
 
-/// Assumed transfer rate in bytes per second to a server of an earlier release, which sends no acknowledgements.
+/// Transfer rate, in bytes per second, assumed for timeouts when the server is too old to acknowledge received bytes.
 const ASSUMED_RATE: f64 = 64_000.0;
 
 /// The longest time that a call may go without progress. Progress is any delivery of request or response bytes, either on this connection
@@ -47,7 +47,7 @@ pub(crate) struct Upstream {
 }
 
 tokio::task_local! {
-    /// The inbound RPC to which this task's outbound calls report progress, if its client supports progress reports.
+    /// The inbound RPC that this task is serving, if its client accepts progress reports. Outbound calls report their progress to it.
     pub(crate) static UPSTREAM: Option<Upstream>;
 }
 
@@ -74,7 +74,7 @@ impl Call {
 
 #[derive(Default)]
 pub(crate) struct Calls {
-    /// The pending calls by request ID. An ordered map makes a lost connection fail them deterministically in simulations.
+    /// The pending calls by request ID. The map is ordered, so that simulations fail a lost connection's calls in a fixed order.
     waiting: BTreeMap<u64, Call>,
     /// The total size of the large requests in `waiting`.
     large_bytes: usize,

@@ -1,7 +1,7 @@
 //! The servers and reachability of other datacenters.
 //!
-//! Each datacenter has a circuit breaker, so that its outage does not affect the others. After three consecutive requests have failed
-//! at every server tried, further requests fail immediately. Only probes continue, and the first successful one resets the breaker.
+//! Each datacenter has a circuit breaker, so that its outage does not affect the others. The breaker opens after three consecutive requests
+//! that no server answered. Requests then fail immediately, until a probe succeeds.
 
 use crate::ServerList;
 use parking_lot::{Mutex, RwLock};
@@ -42,7 +42,7 @@ impl Reach {
         self.failures < FAILURES_MAX
     }
 
-    /// Records a response. Only probes pass a round-trip time in `took`, because other requests include processing time.
+    /// Records a response. `took` is set only for probes, because the duration of other requests includes processing time.
     pub fn succeeded(&mut self, now: Instant, took: Option<Duration>) {
         self.failures = 0;
         self.answered = Some(now);

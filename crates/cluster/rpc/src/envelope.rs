@@ -39,7 +39,7 @@ pub enum Body {
     Query {
         query: Query,
         options: QueryOptions,
-        /// The highest format version that the query's sender is known to decode.
+        /// The highest format version that the sender is known to understand. The response must not exceed it.
         format: u8,
     },
     ReadPoint,
@@ -100,7 +100,7 @@ impl Envelope {
         Self::read_as(query, options, format)
     }
 
-    /// Records the format that the client advertised when it opened the connection.
+    /// Sets the sender's format version to `stated`, which the client advertised when it connected. For a query, it is never lowered.
     pub(crate) fn decoded_by(mut self, stated: u8) -> Self {
         if let Body::Query { format, .. } = &mut self.body {
             *format = stated.max(*format);

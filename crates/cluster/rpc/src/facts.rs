@@ -1,7 +1,7 @@
 //! The properties of each RPC: allowed senders, handling server, retry safety, timeout, rate limit class and required permissions.
 //!
-//! [`Body::facts`] is the single table of these properties, used by the server port, rate limits and routing. It has no wildcard arm,
-//! so a new request does not compile until all are specified. A test prints the table.
+//! [`Body::facts`] defines them all in one table, which the server port, rate limits and routing read. The table has no wildcard arm, so a
+//! new request does not compile until its properties are specified. A test prints the table.
 
 use crate::{
     ServiceConfig,
@@ -19,8 +19,8 @@ use types::{
     query::Query,
 };
 
-/// The trust level required to send a request, from lowest to highest. A peer's level comes from its certificate; without
-/// certificates, every peer counts as a local server.
+/// A sender's trust level, from lowest to highest. A peer's level comes from its certificate. If certificates are not used, every peer
+/// counts as a local server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Sender {
     /// A peer whose connection is not for RPC. It may send no request.
@@ -148,8 +148,8 @@ impl Facts {
         }
     }
 
-    /// Returns a server's timeout for another datacenter's response. It is shorter than the client agent's timeout, so that the
-    /// client does not mark its own server as failed.
+    /// Returns how long a server waits for another datacenter. It gives up before its client agent does, so that the client does not mark
+    /// this server as failed.
     pub(crate) fn remote_timeout(&self, config: &ServiceConfig) -> Duration {
         match self.wait {
             Wait::Change(longest) => {
@@ -180,7 +180,7 @@ impl Body {
             Self::Submit { command, hops, .. } => Facts {
                 // Only servers forward writes, and a forwarded write was already counted against the rate limit.
                 sender: if *hops > 0 { Sender::Server } else { writer(command) },
-                // Checker heartbeats are exempt, because rejecting one would turn healthy external services critical.
+                // Heartbeats of agents that run external checks are exempt. Rejecting one would turn healthy external services critical.
                 load: (*hops == 0 && !is_checker_report(command)).then_some(Load::Write),
                 wait: Wait::Commit,
                 self_routing: true,

@@ -8,8 +8,8 @@ use types::{
     query::{Query, QueryOptions, QueryResponse},
 };
 
-/// Watches the result of one query. A follower sends requests only within [`Follower::next`], and otherwise holds just the query and its
-/// [`Replica`]. Thousands of followers can therefore run in one task or in separate tasks.
+/// Watches the result of one query with blocking queries. It has no background task and sends requests only within [`Follower::next`], so
+/// one task can drive thousands of followers.
 #[derive(Debug)]
 pub struct Follower {
     query: Query,
@@ -25,7 +25,7 @@ pub struct Follower {
 pub struct Update {
     /// The full response, even if it is unchanged.
     pub response: QueryResponse,
-    /// Whether the index changed. If not, the wait timed out or a change of the token's permissions altered the result.
+    /// Whether the index changed. If `false`, either the wait timed out, or the result changed because the token's permissions did.
     pub changed: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Detects a server that stops responding without closing its connections.
 //!
-//! The ping is an ordinary request, which every release answers at once. It therefore also finds a process that hangs, and
-//! passes through mesh gateways, where TCP keepalive would reach only the next hop.
+//! The ping is an ordinary request, which every release answers at once. Unlike TCP keepalive, it detects a hung process and works end to
+//! end through mesh gateways.
 
 use crate::{conn::Conn, message::Request};
 use std::{sync::Weak, time::Duration};
@@ -25,7 +25,7 @@ pub(crate) async fn watch(conn: Weak<Conn>) -> bool {
             continue;
         }
         silent += 1;
-        // Also check the request count: Raft cancels its requests early, so a connection in use by Raft rarely has a pending request.
+        // A new request also marks the connection as in use. Raft cancels its requests early, so its connections rarely have one pending.
         if conn.is_waiting() || conn.requests() != requests || silent >= IDLE_INTERVALS {
             if !ping(&conn).await && conn.last_heard() == received {
                 conn.close();

@@ -22,7 +22,7 @@ const WRITE_GATHER_BYTES: usize = 256 << 10;
 /// How large messages are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Framing {
-    /// Large messages wait, because the server has not yet replied to the fragmentation offer.
+    /// The client has asked whether the server supports fragments. Large messages wait for the reply.
     Offered,
     /// Large messages are split into fragments.
     Fragments,
@@ -39,7 +39,7 @@ enum Job {
 
 struct State {
     framing: Framing,
-    /// Queued large messages. Bounded by the pending calls on a client, and by the in-flight request limit on a server.
+    /// The queued large messages. A client's pending calls, or a server's limit on in-flight requests, bound their number.
     large: Outgoing,
     /// The IDs of large messages that were cancelled after some of their fragments had been sent.
     abandoned: Vec<u64>,
@@ -67,7 +67,7 @@ pub(crate) struct Writer {
 }
 
 impl Link {
-    /// Creates a link and its writer. With [`Framing::Offered`], the first frame is the fragmentation offer.
+    /// Creates a link and its writer. With [`Framing::Offered`], it queues a first frame that asks whether the server supports fragments.
     pub(crate) fn new(framing: Framing) -> (Arc<Self>, Writer) {
         let (sender, jobs) = mpsc::channel(WRITE_QUEUE);
         let state = State {
@@ -127,7 +127,7 @@ impl Link {
         });
     }
 
-    /// On the client: records that the server rejected the fragmentation offer, as earlier releases do.
+    /// On the client: records that the server does not support fragments, because it runs an earlier release.
     pub(crate) fn offer_refused(&self) {
         self.change(|state| {
             if state.framing == Framing::Offered {

@@ -1,4 +1,4 @@
-//! Tracks server initialization, because clients treat a reported leader as a sign of readiness.
+//! Tracks whether a server is initialized. Until it is, it reports no leader, because clients take a leader as a sign of readiness.
 
 use tokio::sync::watch;
 
@@ -22,7 +22,7 @@ impl Readiness {
         let _ = self.initialized.subscribe().wait_for(|at| *at > index).await;
     }
 
-    /// Lets the server report its leader and accept client writes. Readiness is never revoked, so it does not delay a failover.
+    /// Lets the server report its leader and accept client writes. It then stays ready, so that a later failover is not delayed.
     pub fn set_ready(&self) {
         self.ready.send_replace(true);
     }

@@ -32,7 +32,7 @@ impl Renewals {
         false
     }
 
-    /// Marks a session as expiring and returns `None`. If it was renewed after `since`, returns the renewal time instead.
+    /// Tries to mark a session as expiring, and returns `None` on success. If the session was renewed after `since`, returns that time.
     pub fn end(&self, tenancy: &Tenancy, id: &Str, since: Instant) -> Option<Instant> {
         let mut all = self.0.lock();
         let last = all.entry((tenancy.clone(), id.clone())).or_insert(Last::Ending);

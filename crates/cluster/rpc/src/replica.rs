@@ -8,7 +8,7 @@ use types::{
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Minimum rows for using change queries. Resending a shorter listing is cheaper, since the server evaluates it once for all watchers.
+/// Minimum listing size, in rows, for using change queries. A smaller listing is cheaper to resend, as all watchers share one result.
 const ROWS_MIN: usize = 32;
 
 /// The last result of one query, kept only if it is large enough for change queries to save traffic.

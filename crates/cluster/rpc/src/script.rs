@@ -16,8 +16,8 @@ struct State {
     requests: Vec<(Duration, u64)>,
 }
 
-/// Returns scripted responses in order. A response whose index equals the query's `min_index` is returned after the wait time, and
-/// any other immediately. Once the script is exhausted, queries block forever.
+/// A mock reader that returns scripted responses in order. A response whose index equals the query's `min_index` arrives after the wait
+/// time, and any other immediately. Once the script is exhausted, queries block forever.
 pub struct Script {
     begun: Instant,
     lines: usize,
@@ -36,7 +36,7 @@ impl Script {
         self.state.borrow().requests.clone()
     }
 
-    /// Waits for the query after the last line, which shows that all lines were processed. Returns each query's `min_index`.
+    /// Waits until the caller has consumed every scripted response and queried again. Returns each query's `min_index`.
     pub async fn played(&self) -> Vec<u64> {
         let mut state = self.state.subscribe();
         // The sender lives as long as self, so this cannot fail.

@@ -1,7 +1,7 @@
-//! Large messages, sent as fragments so that they delay no other message and their progress is known. No I/O.
+//! Splits large messages into fragments, so that they delay no other message and their progress is known. This module does no I/O.
 //!
-//! A socket accepts megabytes long before it delivers them, so the receiver acknowledges fragments, and the sender limits the
-//! unacknowledged bytes to what the link carries in a short time ([`window`]).
+//! A socket accepts megabytes long before it delivers them, so the receiver acknowledges each delivery. The sender limits the
+//! unacknowledged bytes to what the link can carry in a short time ([`window`]).
 
 mod incoming;
 mod outgoing;

@@ -35,7 +35,7 @@ pub trait TunnelSink: Send + Sync + 'static {
     fn serve(&self, lane: Lane, stream: Box<dyn Stream>, from: SocketAddr) -> BoxFuture<'_, ()>;
 }
 
-/// The server port's sinks, by lane. A connection is refused if its lane has no sink.
+/// The handlers of inbound tunnel connections, by traffic type. A connection is refused if its type has no handler.
 #[derive(Clone, Default)]
 pub struct Sinks(BTreeMap<Lane, Arc<dyn TunnelSink>>);
 

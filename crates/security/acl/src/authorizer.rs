@@ -1,8 +1,8 @@
 //! Merges a token's rules and makes access decisions.
 //!
-//! Precedence for a name: the exact label, the longest prefix, the next wider zone (a set of partitions and namespaces), then the default
-//! policy. Rules with the same label are merged first: `deny` wins, then the highest level ([`Level::merged`]), so the order of policies is
-//! irrelevant.
+//! A name matches its exact label first, then the longest prefix. If neither exists, the search repeats in the next wider zone (a set of
+//! partitions and namespaces), and ends at the default policy. Rules with the same label are merged beforehand ([`Level::merged`]), so the
+//! order of policies is irrelevant.
 //!
 //! Labels are case-sensitive, but service names in the catalog are not. A service or intention rule that grants less than `write` therefore
 //! also blocks writes to names that differ only in case, unless an equally or more specific rule matches them.
@@ -223,7 +223,7 @@ impl Authorizer {
         Self { all: true, ..Self::new([], Defaults { allow: true, lists_keys: false }) }
     }
 
-    /// A unique ID that changes whenever the permissions may have changed. Tokens with the same authorizer get the same results.
+    /// Returns this authorizer's unique ID. Callers with equal IDs have the same permissions, and a change of permissions yields a new ID.
     pub fn id(&self) -> u64 {
         self.id
     }
@@ -258,8 +258,8 @@ impl Authorizer {
         })
     }
 
-    /// Whether a rule for a different capitalization of `name` forbids writing `name`. That rule must grant less than `write`, and be more
-    /// specific than every rule that matches `name` case-sensitively.
+    /// Whether writing `name` is forbidden by a rule that matches it only when case is ignored. That rule must grant less than `write`, and
+    /// be more specific than every case-sensitive match.
     pub(crate) fn guards_other_spelling(&self, resource: Resource, tenancy: &Tenancy, name: &str) -> bool {
         if !ignores_case(resource) {
             return false;
@@ -329,7 +329,7 @@ impl Authorizer {
                 && self.decisions(resource, level, tenancy, prefix).all(|allowed| allowed))
     }
 
-    /// Splits the names under `prefix` into classes that match the same rule labels, and yields the access decision for each class.
+    /// Yields the access decisions for the names under `prefix`, one for each set of names that match the same rules.
     fn decisions<'a>(
         &'a self,
         resource: Resource,

@@ -133,7 +133,7 @@ impl Read<'_> {
         Visible { rows: Rows::Delta { changed, deleted }, modified, filtered }
     }
 
-    /// An instance counts as deleted if it was in the caller's listing before and is not now, for whatever reason.
+    /// Filters instance changes for the caller. An instance that leaves the caller's listing for any reason is reported as deleted.
     fn instances(&self, changes: InstanceChanges) -> Result<Visible, RequestError> {
         let InstanceChanges { mut before, mut after, modified } = changes;
         let mut filtered = false;

@@ -106,7 +106,7 @@ fn level_of(rule: &Rule, resource: Resource) -> Option<Level> {
     }
 }
 
-/// Finds the deciding rule: the most specific zone and label, with ties broken as in merging.
+/// Finds the rule that decided access. The most specific zone and label win, and ties are broken as when rules are merged.
 fn deciding_rule<'a>(
     sources: &'a [Source],
     resource: Resource,

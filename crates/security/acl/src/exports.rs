@@ -1,4 +1,4 @@
-//! Reads that an `exported-services` entry grants to the tokens of another partition.
+//! Cross-partition reads. An `exported-services` entry lets the tokens of a consuming partition read the exported services.
 
 use crate::{
     caller::Caller,
@@ -18,7 +18,7 @@ use types::{
 static TOPICS: [Topic; 2] =
     [Topic::EveryConfigKind(EntryKind::ExportedServices), Topic::EveryConfigKind(EntryKind::SamenessGroup)];
 
-/// Returns the extra topics that a result depends on if exports can make more rows visible to the caller.
+/// Returns the state store topics of exports, if they can make more rows of this query visible to the caller.
 pub fn topics(caller: &Caller, query: &Query) -> &'static [Topic] {
     if importer(caller, query).is_some() { &TOPICS } else { &[] }
 }
@@ -77,7 +77,8 @@ pub(crate) fn reduce_for_chain(caller: &Caller, entries: &mut Vec<Arc<ConfigEntr
     *entries = entries.iter().map(reduced).collect();
 }
 
-/// Only sameness groups in `entries` are expanded, because the discovery chain depends on no other group.
+/// Keeps the exports to partitions where the caller may run proxies. Only the sameness groups in `entries` are expanded, because the
+/// discovery chain depends on no others.
 fn exports_to_proxies(
     caller: &Caller,
     owner: &Tenancy,
@@ -137,8 +138,8 @@ impl<'a> Exports<'a> {
             && self.store.is_exported_to_partition(owner, name, self.to)
     }
 
-    /// Whether exports make this instance readable: an instance or sidecar of an exported service, or a mesh gateway that leads to such
-    /// services, unless a `deny` rule hides it.
+    /// Whether exports make this instance readable. They cover the instances and sidecars of an exported service, and the mesh gateways of
+    /// an exporting partition. A `deny` rule overrides them.
     pub(crate) fn instance(self, node: &Node, service: &NodeService) -> bool {
         let proxy = service.proxy.as_ref().filter(|_| service.kind == ServiceKind::ConnectProxy);
         let granted = service.peer.is_local()
@@ -152,7 +153,7 @@ impl<'a> Exports<'a> {
         granted && self.stand_in(node, service)
     }
 
-    /// Whether no `deny` rule hides this instance or its node. It does not check that the instance belongs to an exported service.
+    /// Whether an instance that serves an exported service is free of `deny` rules for itself and its node. The caller checks the export.
     pub(crate) fn stand_in(self, node: &Node, service: &NodeService) -> bool {
         !self.denies(Resource::Node, &node.tenancy.node_scope(), &node.name)
             && !self.denies(Resource::Service, &service.tenancy, &service.service)

@@ -1,7 +1,7 @@
 //! The permissions that each query and command requires.
 //!
-//! [`need`] authorizes a query as a whole, `keep` filters the rows of its result, and [`check`] authorizes a command. None has a
-//! wildcard match arm, so a new query or command does not compile until its permissions are declared.
+//! [`need`] authorizes a query as a whole, `keep` filters the rows of its result, and [`check`] authorizes a command. These functions have
+//! no wildcard match arm, so a new query or command does not compile until its permissions are declared.
 
 use crate::{
     caller::{Caller, denied},
@@ -49,7 +49,7 @@ pub enum Need {
     OrProxy(Permission),
     /// Read access to the services that this partition imports.
     Imports(Str),
-    /// Access for this partition's external checker: `node:write` on every node, and `service:read` on every service.
+    /// The permissions to run this partition's external checks: `node:write` on every node, and `service:read` on every service.
     Checker(Str),
     /// The caller must be a server of this datacenter.
     Server,
@@ -301,7 +301,7 @@ pub(crate) fn keep(
         {
             hide_intentions(caller, rows)
         }
-        // Intention matches are not filtered: access to a service covers all intentions that apply to it, including wildcards.
+        // Do not filter intention matches. Access to a service covers all intentions that apply to it, including wildcards.
         QueryResult::ConfigEntries(rows)
             if !matches!(query, Query::AllConfigEntries | Query::Intentions { .. }) =>
         {
@@ -343,7 +343,7 @@ pub(crate) fn keep(
             let seen = |q: &Arc<PreparedQuery>| {
                 (by_id && q.name.is_empty() && !q.is_template()) || sees_query(caller, q)
             };
-            // Few tokens may list unnamed, non-template queries, so omitting them does not mark the result as filtered.
+            // Hiding an unnamed, non-template query does not set the "filtered by ACLs" flag, because few tokens may list such queries.
             let dropped = rows.iter().any(|q| !seen(q) && (!q.name.is_empty() || q.is_template()));
             rows.retain(seen);
             if by_id && dropped {
@@ -422,7 +422,7 @@ fn instance_filter(
     query: &Query,
 ) -> impl Fn(&Node, &NodeService) -> bool {
     let (mut readable, mut exported) = (true, None);
-    // A mesh lookup returns proxies and gateways, whose names differ from the requested service's.
+    // A mesh lookup returns proxies and gateways under their own names, so also check access to the requested service.
     if let Query::ServiceNodes { tenancy, peer, service, lookup: ServiceLookup::Connect, .. }
     | Query::ServiceHealth { tenancy, peer, service, lookup: ServiceLookup::Connect, .. } = query
     {
@@ -543,7 +543,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
 fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Refused> {
     let mut store = Cow::Borrowed(store);
     for (at, command) in commands.iter().enumerate() {
-        // Inside a batch, these commands would bypass the leader's validation, tenancy checks on links, and bootstrap guard.
+        // Require global `acl:write`, since in a batch these would bypass the leader's validation, tenancy and bootstrap checks.
         if matches!(command, Command::Acl(_) | Command::NamespaceSet(_)) {
             caller.require(&scope::permission(Level::Write, &Tenancy::default()))?;
         }
@@ -551,8 +551,8 @@ fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Ref
         if at + 1 == commands.len() {
             break;
         }
-        // No command may follow a transaction: its outcome depends on keys and time, so the resulting catalog is unpredictable. No agent
-        // sends such a batch.
+        // Deny any command after a transaction. The transaction may fail, so the catalog to authorize against is unknown. No agent sends
+        // such a batch.
         if matches!(command, Command::Txn { .. }) {
             return Err(denied().into());
         }

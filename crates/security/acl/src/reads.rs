@@ -121,7 +121,7 @@ pub(crate) fn authorize<'a>(
     Ok(exports)
 }
 
-/// Raises a result's index to cover changes to the exports that the result depends on.
+/// Returns `index`, raised to the index of the last change to the exports that the result depends on.
 pub(crate) fn with_exports(store: &Store, caller: &Caller, query: &Query, index: u64) -> u64 {
     exports::topics(caller, query).iter().map(|topic| store.topic_index(topic)).fold(index, u64::max)
 }
@@ -212,8 +212,8 @@ pub(crate) fn sees_entry(caller: &Caller, entry: &ConfigEntry) -> bool {
     }
 }
 
-/// Whether this entry configures an API gateway that the caller may run. The caller may then read the entry without `mesh:read`, a
-/// permission that would also reveal the private keys of inline certificates.
+/// Whether this entry configures an API gateway that the caller may run. If so, the caller may read it without `mesh:read`, which would
+/// also reveal the private keys of inline certificates.
 fn configures_own_gateway(caller: &Caller, entry: &ConfigEntry) -> bool {
     let parents = if let EntryBody::HttpRoute(route) = &entry.body {
         &route.parents

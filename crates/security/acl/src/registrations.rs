@@ -18,8 +18,8 @@ use types::{
 
 const LOCAL: &PeerName = &PeerName(None);
 
-/// Sets `skip_node_update` if the caller may not write the node and the registration only repeats the node's stored values. Otherwise
-/// applying the registration would erase omitted fields or undo a concurrent node update.
+/// Sets `skip_node_update` if the caller may not write the node and the registration only repeats the node's stored values. Without the
+/// flag, the registration could still change the node, by erasing omitted fields or undoing a concurrent update.
 pub fn preserve_nodes(store: &Store, caller: &Caller, command: &mut Command) {
     if let Command::Batch(commands) = command {
         commands.iter_mut().for_each(|command| preserve_nodes(store, caller, command));
@@ -50,7 +50,7 @@ fn write_service(caller: &Caller, tenancy: &Tenancy, service: &str) -> Checked {
     caller.require(&Permission::named(Resource::Service, Level::Write, tenancy, service))
 }
 
-/// Authorizes a write to rows imported from a peer. They belong to the peering, not to the local service of the same name.
+/// Authorizes a write to rows imported from a peer. Permission on a local service of the same name does not cover them.
 fn write_imports(caller: &Caller, tenancy: &Tenancy, peer: &PeerName) -> Checked {
     if peer.is_local() {
         return Ok(());
@@ -59,7 +59,7 @@ fn write_imports(caller: &Caller, tenancy: &Tenancy, peer: &PeerName) -> Checked
     caller.require(&Permission { tenancy, ..Permission::of(Resource::Peering, Level::Write) })
 }
 
-/// Authorizes writing a node row. If the node ID belongs to another node, the write renames or removes that node. Returns that node.
+/// Authorizes writing a node row. Also authorizes and returns the node that already has `id`, which the write may rename or remove.
 fn replace_node<'s>(
     store: &'s Store,
     caller: &Caller,
@@ -182,7 +182,7 @@ fn write_check(
     let stored = store.service_on(tenancy, peer, node, &check.service_id);
     match registered.or(stored.map(|s| &**s)) {
         Some(service) => write_service(caller, tenancy, &service.service),
-        // The service does not exist, so the catalog will reject the check. The request's service name cannot be trusted.
+        // The service does not exist, so the catalog will reject the check. Authorize by node, as the service name is untrusted.
         None => write_node(caller, tenancy, node),
     }
 }

@@ -11,7 +11,7 @@ use syntax::{
 };
 use types::{Str, Tenancy, acl::RULES_BYTES_MAX};
 
-/// Maximum warnings that get a spelling suggestion. Finding a suggestion is slow, and rules are also parsed during token resolution.
+/// Maximum number of warnings that get a spelling suggestion. Suggestions are slow to find, and would delay token resolution.
 const SUGGESTIONS_MAX: usize = 20;
 
 /// The names that a rule matches.
@@ -100,7 +100,8 @@ pub struct Rules {
     pub rules: Vec<Rule>,
     /// Warnings about parts of the policy that are ignored or have a surprising effect.
     pub warnings: Vec<String>,
-    /// Errors for rules outside the policy's partition or namespace. Writes reject such policies, but earlier releases stored them.
+    /// Errors for rules outside the policy's partition or namespace. New policies with such rules are rejected, but stored ones may have
+    /// them.
     pub outside: Vec<String>,
     /// Whether the policy has `namespace` or `partition` blocks, which Consul's community edition accepts and ignores.
     pub has_tenancy_blocks: bool,

@@ -18,7 +18,7 @@ pub(crate) fn permission(level: Level, tenancy: &Tenancy) -> Permission {
     Permission { tenancy: tenancy.clone(), ..Permission::of(Resource::Acl, level) }
 }
 
-/// Returns the permissions that a query needs up front. A lookup by ID may hit any namespace, so [`keep`] authorizes its result.
+/// Returns the permissions that a query needs up front. A lookup by ID can match in any namespace, so [`keep`] checks its result instead.
 pub(crate) fn need(query: &AclQuery) -> Need {
     let default = Tenancy::default();
     match query {
@@ -97,7 +97,7 @@ pub(crate) fn keep(
     }
 }
 
-/// Whether the query is for a default policy or role of a namespace in which the caller has `acl:read`. Defaults are readable because
+/// Whether the query reads a default policy or role of a namespace in which the caller has `acl:read`. The caller may read these, because
 /// they apply to that namespace's tokens.
 fn is_namespace_default(store: &Store, caller: &Caller, query: &AclQuery) -> bool {
     let (AclQuery::Policy { tenancy, id, .. } | AclQuery::Role { tenancy, id, .. }) = query else {

@@ -1,4 +1,4 @@
-//! Authorizes writes that involve several objects. The leader checks them against the state that they will be applied to. An existing
+//! Authorizes writes that involve several objects. The leader checks each write against the state that it will be applied to. An existing
 //! object is authorized by its stored name, not the name in the request.
 
 use crate::{
@@ -45,8 +45,7 @@ pub(crate) type Checked = Result<(), RequestError>;
 
 pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Checked {
     let write = |tenancy: &Tenancy| caller.require(&scope::permission(Level::Write, tenancy));
-    // Authorize against the namespace where the object is stored. `acl:write` in any namespace suffices to learn that an ID does not
-    // exist.
+    // Authorize against the namespace where the object is stored. If it does not exist, `acl:write` in any namespace suffices.
     let stored = |tenancy: Option<Tenancy>| match tenancy {
         Some(tenancy) => write(&tenancy),
         None if caller.rights.allows_anywhere(Resource::Acl, Level::Write) => Ok(()),
@@ -69,8 +68,8 @@ pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Check
             let found = token(&set.token.accessor);
             let missing = found.is_none();
             stored(found)?;
-            // Reject an update of a missing token now. Clients can choose accessor IDs, so the token could be created in another namespace
-            // before the update is applied.
+            // Reject an update of a missing token now. Clients choose accessor IDs, so by apply time this ID could belong to a token in a
+            // namespace that the caller may not write.
             if missing && set.purpose == TokenPurpose::Update {
                 let text = format!("Cannot find token {:?}", set.token.accessor.as_str());
                 return Err(RequestError::Refused(Str::from(text)));
@@ -246,7 +245,7 @@ pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), T
     Err(TxnAnswer { results: Vec::new(), errors })
 }
 
-/// Returns an operation's catalog write without its CAS condition, because a condition that fails now may hold at apply time.
+/// Returns the catalog write to simulate when authorizing later operations. It drops the CAS condition, which may hold at apply time.
 fn unconditional(op: &TxnOp) -> Option<Command> {
     if matches!(op, TxnOp::Kv { .. }) {
         return None;

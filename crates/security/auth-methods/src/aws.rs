@@ -1,7 +1,7 @@
 //! The `aws-iam` auth method. The client submits signed AWS requests, the server forwards them, and AWS identifies the signer.
 //!
-//! The forwarded requests are untrusted input. They go only to AWS or the configured endpoint, may only query the caller's identity,
-//! and their responses are accepted only in AWS's format.
+//! The requests are untrusted input. They may only query the caller's identity, and are sent only to AWS or the configured endpoint. A
+//! response is accepted only if it has AWS's format.
 
 mod login;
 mod signed;

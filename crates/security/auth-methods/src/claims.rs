@@ -38,15 +38,15 @@ impl Mappings {
         self.values.keys().chain(self.lists.keys()).any(|claim| find(claims, claim).is_none())
     }
 
-    /// The identity from an incomplete set of claims. A missing claim is unknown rather than empty, so that a selector such as
-    /// `guests not in list.groups` does not match.
+    /// Builds the identity from an incomplete set of claims. A missing claim is treated as unknown rather than empty, so that a selector
+    /// such as `guests not in list.groups` does not match.
     pub(crate) fn partial_identity(&self, claims: &Object<String, Value>) -> Result<Identity, String> {
         let mut present = self.clone();
         for map in [&mut present.values, &mut present.lists] {
             map.retain(|claim, _| find(claims, claim).is_some());
         }
         let mut attributes = present.identity(claims)?;
-        // Also drop the `value` and `list` attributes. They list the names of the claims that are present, and would be incomplete.
+        // Also drop the `value` and `list` attributes. They enumerate the claims that are present, and so would be incomplete too.
         attributes.lists.retain(|name, _| name.starts_with("list."));
         Ok(attributes)
     }

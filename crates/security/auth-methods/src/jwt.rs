@@ -1,7 +1,7 @@
-//! JSON Web Tokens (RFC 7519): parsing and claim validation. `jwks` verifies signatures with `jsonwebtoken`.
+//! JSON Web Tokens (RFC 7519): parsing and claim validation. The `jwks` crate verifies signatures.
 //!
-//! `jsonwebtoken::decode` is not used. Its parser rejects ES512 and padded base64. Its validation reads the system clock and
-//! lacks Consul's rules, which check `iat` and derive a missing `exp` or `nbf` from the other times.
+//! `jsonwebtoken::decode` is not used, because its parser rejects ES512 and padded base64, and its validation reads the system clock. It
+//! also lacks Consul's rules, which check `iat` and derive a missing `exp` or `nbf` from the other times.
 
 use base64::Engine as _;
 use jwks::{Algorithm, BASE64, Key, Signed};

@@ -110,7 +110,7 @@ async fn with_provider_timeout<T>(call: impl Future<Output = Result<T, String>>)
 }
 
 impl Logins {
-    /// Validates a method and its rules from another cluster, without contacting the identity provider.
+    /// Validates an auth method and its binding rules imported from another cluster, without contacting the identity provider.
     ///
     /// # Errors
     /// The method or one of its rules is invalid.
@@ -437,7 +437,7 @@ async fn policy_links(
     for name in names {
         let query = AclQuery::Policy { tenancy: tenancy.clone(), id: Str::default(), name: Str::new(&name) };
         let AclAnswer::Policies(found) = state.ask(query).await? else { return Err(unexpected()) };
-        // Require an exact match, because a claim that differs in case may belong to another identity.
+        // Match the policy name case-sensitively, because a claim that differs in case may belong to another identity.
         links.extend(
             found
                 .first()

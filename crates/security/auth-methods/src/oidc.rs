@@ -56,7 +56,7 @@ pub(crate) fn challenge(verifier: &str) -> String {
 /// Encrypts and decrypts the `state` parameter for one auth method.
 struct StateCipher {
     key: LessSafeKey,
-    /// The method name, used as associated data so that a state is invalid for any other method.
+    /// The auth method's name. It is the AEAD associated data, so that an OIDC `state` value is valid only for this method.
     method: String,
 }
 

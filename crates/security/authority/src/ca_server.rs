@@ -86,7 +86,7 @@ pub struct CertificateAuthority {
     pub(crate) vault: Connections,
     /// Set when `CaRotation` starts.
     pub(crate) primary: OnceLock<Primary>,
-    /// The cluster ID to use if this server creates the first CA. It is stable across attempts, because a root in Vault embeds it.
+    /// The cluster ID to use if this server creates the first CA. Retries reuse it, because a root already created in Vault embeds it.
     pub(crate) new_cluster_id: Str,
 }
 
@@ -252,7 +252,7 @@ impl CertificateAuthority {
                     refused(format!("cannot sign the certificate: {reason}"))
                 },
             )?;
-            // Vault chose the serial number, but allocate a local serial anyway: blocking queries need the new Raft index.
+            // Vault chose the serial number. Allocate a local one anyway, to give the leaf a new index for blocking queries.
             (leaf, self.serial().await?.0)
         } else {
             let (index, serial) = self.serial().await?;

@@ -27,7 +27,7 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Maximum number of cached leaves. It allows one leaf for each gRPC connection that the agent can accept.
+/// Maximum number of cached leaf certificates, which is enough for one per gRPC connection that the agent can accept.
 const LEAVES_MAX: usize = 16_384;
 /// How long an unused leaf stays cached.
 const UNUSED_MAX: Duration = Duration::from_secs(72 * 3600);
@@ -70,7 +70,7 @@ pub struct Leaves {
     entries: Mutex<HashMap<CacheKey, Arc<Entry>>>,
     /// Key ID of the active signing certificate.
     signing: watch::Sender<Str>,
-    /// Passes cache entries to the renewal task; unset until the first leaf. Each entry is sent once, so [`LEAVES_MAX`] bounds the queue.
+    /// Passes new cache entries to the renewal task, once the first leaf has started it. [`LEAVES_MAX`] bounds this queue too.
     renewal_queue: OnceLock<mpsc::UnboundedSender<Arc<Entry>>>,
 }
 
@@ -97,8 +97,8 @@ impl Leaves {
         })
     }
 
-    /// Returns a service's leaf and whether it was cached, for a caller with `service:write`. With `min_index`, blocks up to `wait`
-    /// for a newer leaf. Otherwise the leaf is from the active CA, provided that the servers are reachable.
+    /// Returns a service's leaf certificate and whether it was cached. The caller needs `service:write`. With `min_index`, it blocks up to
+    /// `wait` for a newer leaf. Otherwise it returns a leaf from the active CA if the servers are reachable.
     ///
     /// # Errors
     /// No leaf is cached and signing fails, or [`RequestError::Overloaded`] if the cache is full.

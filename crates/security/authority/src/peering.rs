@@ -1,8 +1,8 @@
 //! The certificate that a server presents to peered clusters.
 //!
-//! With the built-in provider, every server holds the CA's key and signs its own certificate when a peer connects. That needs no leader and
-//! no write, and a rotation takes effect at the next handshake. With Vault, each server requests its certificate from the leader in
-//! advance.
+//! With the built-in provider, every server holds the CA's key and signs its own certificate when a peer connects. This needs neither a
+//! leader nor a Raft write, and picks up a CA rotation at the next handshake. With Vault, each server requests its certificate from the
+//! leader in advance.
 
 use crate::{ca_server::Stored, schedule, unix_s};
 use connect_ca::{Csr, Identity, KeyPair, Settings, Signing, SpiffeId, key_pem, leaf_csr, trust_domain};
@@ -21,7 +21,7 @@ use types::{
 
 /// The interval for checking the certificate against the local CA state, and the maximum backoff after a failed request.
 const PERIOD: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
-/// A bit that is set in random serial numbers, so that they cannot collide with the CA's counter.
+/// A bit set in random serial numbers, so that they cannot collide with the CA's sequential serial numbers.
 const SERIAL_MARK: u64 = 1 << 62;
 
 /// Issues and renews this server's peering certificate.

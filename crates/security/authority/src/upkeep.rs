@@ -60,8 +60,8 @@ pub(crate) async fn run(authority: &CertificateAuthority) {
     }
 }
 
-/// Creates the first Vault CA of a primary datacenter. The `leader` crate creates a built-in CA, and a secondary's CA is derived from
-/// the primary's roots.
+/// Creates the CA of a primary datacenter that uses Vault. The built-in CA is created by the `leader` crate instead, and a secondary's CA
+/// is derived from the primary's roots.
 async fn initialize(authority: &CertificateAuthority) -> Checked {
     let config = &authority.config;
     if config.ca_provider != VAULT || !config.is_primary() {

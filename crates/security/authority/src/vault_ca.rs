@@ -1,7 +1,7 @@
 //! The Vault CA provider.
 //!
-//! The replicated state selects the signing intermediate; Vault's default issuer is not used. Before its single Raft write, a change
-//! only adds objects to Vault, so a failure or a lost leadership leaves the CA working as before.
+//! The replicated state names the intermediate that signs, so Vault's default issuer is not used. A CA change first adds objects to Vault,
+//! then takes effect in a single Raft write. If it fails or leadership is lost before that write, the CA keeps working as before.
 
 use crate::ca_server::refused;
 use connect_ca::{CaCert, Csr, Identity, KeyKind, Leaf, SpiffeId, VaultMount, VaultSettings};
@@ -16,11 +16,11 @@ use vault::{Client, Error, Issuer, NewCa, Pki, TIMEOUT, is_host_name};
 const CONNECTIONS_MAX: usize = 4;
 /// Maximum TTL of a new intermediate mount: the longest valid `LeafCertTTL`.
 const MOUNT_TTL: Duration = Duration::from_secs(8760 * 3600);
-/// How far Vault's clock may be ahead, in seconds, without a certificate outliving its issuer.
+/// A margin for Vault's clock running ahead, in seconds. It keeps a certificate from outliving its issuer.
 pub(crate) const SKEW_S: i64 = 60;
 
-/// An LRU cache of Vault connections. An AppRole secret ID may be single-use, so the login made to validate a new configuration must be
-/// reused once that configuration is stored.
+/// An LRU cache of Vault connections. It lets a stored configuration reuse the login that validated it, because an AppRole secret ID may be
+/// single-use.
 pub(crate) struct Connections {
     host_cas: HostAuthorities,
     recent: Mutex<VecDeque<Arc<Connection>>>,
@@ -160,8 +160,7 @@ impl VaultCa<'_> {
         found
     }
 
-    /// Returns the intermediate's Vault issuer ID, if it can sign. Also writes the leaf role, which is missing from mounts set up by
-    /// Consul.
+    /// Returns the intermediate's Vault issuer ID, if it can sign. Also creates our PKI role for leaves, which Consul's mounts lack.
     async fn issuer_id(&self, intermediate: &CaCert) -> Result<Option<String>, Error> {
         let (pki, pem) = (self.intermediate(), intermediate.pem());
         let mut known = self.connection.issuer.lock().await;
@@ -212,8 +211,8 @@ impl VaultCa<'_> {
         signed
     }
 
-    /// Requests a leaf from Vault, and returns it with the SANs that it must have. Vault accepts an invalid host name (such as a name with
-    /// an underscore) only when copying SANs from the CSR. If that is also rejected, the invalid names are omitted.
+    /// Requests a leaf from Vault, and returns it with the SANs that it must have. If a DNS SAN is not a valid host name (say, it has an
+    /// underscore), Vault is asked to copy the SANs from the CSR. If Vault refuses that, the invalid names are omitted.
     async fn request_leaf(
         &self,
         issuer: &str,

@@ -104,10 +104,10 @@ impl CaCert {
         self.check_path_length(levels)
     }
 
-    /// Builds the certificate that Vault cross-signs: a short-lived, self-issued copy with the name and key of `root_pem`.
+    /// Builds the certificate for Vault to cross-sign: a short-lived, self-issued stand-in with the name and key of `root_pem`.
     ///
-    /// Vault cross-signs only self-issued certificates, and preserves their validity period. The root itself is unsuitable: it is valid for
-    /// years, and is not self-issued if an external CA signed it.
+    /// Vault cross-signs only self-issued certificates, and preserves their validity period. The root itself cannot be used, because it is
+    /// valid for years and may have been issued by an external CA.
     ///
     /// # Errors
     /// [`CaError`] when `root_pem` is not a certificate with a supported key.

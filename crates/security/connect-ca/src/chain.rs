@@ -64,9 +64,9 @@ fn path_length(cert: &X509Certificate<'_>) -> Option<u32> {
     constraints.ca.then_some(constraints.path_len_constraint.unwrap_or(u32::MAX))
 }
 
-/// Whether `first` chains to one of `roots`. Searches breadth first, as trying every path is exponential if CAs sign each other.
+/// Whether `first` chains to one of `roots`. The search is breadth first, because trying every path is exponential if CAs sign each other.
 ///
-/// Like Go and rustls, and unlike RFC 5280, it counts self-issued certificates against a path length constraint.
+/// Self-issued certificates count against a path length constraint, as in Go and rustls but unlike RFC 5280.
 fn chains_to_root(
     first: &X509Certificate<'_>,
     others: &[X509Certificate<'_>],

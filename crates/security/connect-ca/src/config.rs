@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use std::time::Duration;
 use types::{Opaque, SecretToken, Str, ca::CaConfig};
 
-/// Default of `CSRMaxPerSecond`. Consul's default of 50 delays thousands of proxies that start at the same time.
+/// Default of `CSRMaxPerSecond`. It is higher than Consul's 50, which would delay thousands of proxies that start together.
 const CSR_PER_SECOND: f64 = 500.0;
 /// Name of the built-in provider.
 const PROVIDER: &str = "consul";

@@ -255,7 +255,7 @@ impl Split {
             match shown.iter().find(|name| plain(name) == plain(&key)) {
                 Some(name) => drop(params.insert((*name).to_owned(), value)),
                 None if plain(&key) == plain(hidden) => found = secret(hidden, Some(&value)),
-                // The secret ID file is never removed, so `false` matches the actual behaviour.
+                // Accept this setting only as `false`, because the secret ID file is never removed.
                 None if key == "remove_secret_id_file_after_reading" && value == false => {
                     drop(params.insert(key, value));
                 }

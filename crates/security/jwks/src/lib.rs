@@ -77,7 +77,7 @@ impl fmt::Display for Algorithm {
 enum Material {
     Common(DecodingKey),
     P521(p521::ecdsa::VerifyingKey),
-    /// A supported key type with an unacceptable size. It verifies nothing, but the other keys of its auth method still work.
+    /// A key of a supported type but an unacceptable size. It verifies nothing. It is not an error, so the method's other keys still work.
     Unusable,
 }
 

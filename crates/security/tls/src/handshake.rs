@@ -39,8 +39,8 @@ impl Refused {
     }
 }
 
-/// The traffic type of a tunnel between servers through mesh gateways. Gateways see only the SNI; the type is negotiated with ALPN
-/// (RFC 7301). The protocol names are specific to Praetor, so an incompatible implementation fails in the handshake.
+/// The traffic type of a tunnel between servers through mesh gateways. The servers negotiate it with ALPN (RFC 7301), while gateways route
+/// only by SNI. The protocol names are specific to Praetor, so an incompatible implementation fails in the handshake.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Lane {
     /// RPCs, as on any connection to the server port.

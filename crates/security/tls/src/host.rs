@@ -1,6 +1,6 @@
 //! The CAs that the host trusts, loaded with `rustls-native-certs`.
 //!
-//! Two things are done here instead:
+//! This module handles two things itself, rather than leaving them to that crate:
 //! - Choosing the locations. As in Go, `SSL_CERT_FILE` replaces only the default bundle and `SSL_CERT_DIR` only the default
 //!   directories; with the crate, either variable replaces both.
 //! - Reading files saved with a byte-order mark or as UTF-16, whose certificates the crate skips.
@@ -55,7 +55,7 @@ impl HostAuthorities {
     /// Locates the host's CAs. `file` and `directories` are the values of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub fn at(file: Option<&str>, directories: Option<&str>) -> Self {
         let given = |text: Option<&str>| text.filter(|t| !t.is_empty()).map(str::to_owned);
-        // Skip the default Unix paths where the OS has a certificate store. On Windows, any user could create them.
+        // Skip the default Unix paths on systems with a certificate store. On Windows, any user could create those paths and add a CA.
         let has_store = Os::CURRENT != Os::Linux;
         let defaults = |all: &[&str]| all.iter().filter(|_| !has_store).map(PathBuf::from).collect();
         Self(Arc::new(Locations {

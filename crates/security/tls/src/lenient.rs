@@ -1,8 +1,8 @@
-//! Verification of certificates that webpki rejects for their form but Go accepts: X.509 v1 certificates (`openssl x509 -req`
-//! without extensions) and CA certificates used as leaves (`openssl req -x509`).
+//! Verifies two kinds of certificate that Go accepts but webpki rejects: X.509 v1 certificates (`openssl x509 -req` without extensions) and
+//! CA certificates used as leaves (`openssl req -x509`).
 //!
-//! They are accepted if a trusted CA signed them directly, or if they are trusted CAs themselves. The peer therefore holds
-//! either a CA's key or a certificate that the CA issued.
+//! Such a certificate is accepted only if a trusted CA signed it directly, or if it is itself a trusted CA. Either way, the peer holds a
+//! CA's key or a certificate that the CA issued.
 
 use rustls::{CertificateError, Error, RootCertStore, SignatureScheme, crypto::WebPkiSupportedAlgorithms};
 use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime};
@@ -104,7 +104,7 @@ pub(crate) fn is_version_1(der: &CertificateDer<'_>) -> bool {
     X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.version() != X509Version::V3)
 }
 
-/// Verifies a signature of a TLS 1.2 handshake, whose schemes do not say which curve a key is on.
+/// Verifies a TLS 1.2 handshake signature. It tries each algorithm of `scheme`, because TLS 1.2 schemes do not specify a curve.
 pub(crate) fn verify_tls12_signature(
     message: &[u8],
     key: &SubjectPublicKeyInfoDer<'_>,

@@ -91,8 +91,8 @@ struct Loaded {
 }
 
 impl Loaded {
-    /// Loads an API listener's section. With `auto_cert` it falls back to the `auto_encrypt` certificate. It trusts only its
-    /// configured CAs.
+    /// Loads the `tls` section of an API listener, which trusts only its configured CAs. With `auto_cert`, the listener falls back to the
+    /// `auto_encrypt` certificate.
     fn read(part: &Part, learned: &Learned, learns: bool, auto_cert: bool) -> Result<Self, LoadError> {
         let own = learned.own.clone().filter(|_| auto_cert);
         Self::read_with(part, &Learned { own, ..Learned::default() }, learns)

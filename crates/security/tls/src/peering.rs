@@ -1,4 +1,4 @@
-//! TLS between peered clusters. The acceptor presents a leaf of its mesh CA; the dialer presents nothing, and authenticates with a secret.
+//! TLS between peered clusters. The acceptor presents a leaf from its mesh CA. The dialer authenticates with a secret, not a certificate.
 
 use crate::{
     auto_encrypt, client::plain_client, handshake::Refused, material::Clock, reason::refusal, settings::Part,

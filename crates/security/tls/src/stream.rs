@@ -1,5 +1,4 @@
-//! Stream wrappers. They forward vectored writes, because a TLS session sends its final alert in a single vectored write or not at
-//! all.
+//! Stream wrappers. They must forward vectored writes, because TLS tries only one vectored write to send its final alert.
 
 use runtime::Stream;
 use std::{

@@ -441,7 +441,7 @@ async fn a_client_enrolls_and_then_presents_its_certificate() {
     let told = server.enrollment().unwrap();
     assert!(told.verify_server_hostname && told.authorities.len() == 1);
 
-    // Ordinary connections fail until the client has a certificate from a CA that the server received at run time.
+    // Ordinary connections fail until the client has a certificate and the server trusts the CA that issued it.
     assert!(meet(&server, &client).await.0.is_err());
     let text = |name: &str| types::Str::from(std::fs::read_to_string(files.path(name)).unwrap());
     let key = types::SecretToken::new(text("b-client-key.pem"));

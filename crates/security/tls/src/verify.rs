@@ -76,7 +76,7 @@ impl ServerCertVerifier for ServerVerifier {
     crate::signature_methods!();
 }
 
-/// Verifies a server's chain, but not its names. A leaf that a root has signed may be of X.509 version 1, or marked as a CA.
+/// Verifies a server's chain, but not its names. A leaf signed directly by a root may be X.509 v1, or marked as a CA.
 ///
 /// # Errors
 /// The chain is invalid, or does not lead to one of `roots`.
@@ -163,8 +163,8 @@ pub fn signed_tls13(
     verify_tls13_signature_with_raw_key(message, &lenient::public_key(cert)?, signed, algorithms)
 }
 
-/// Accepts any server, for when verification is disabled. Handshake signatures are skipped too: they would only prove possession of
-/// an unverified certificate's key, and old devices use schemes that rustls does not support.
+/// Accepts any server, for when verification is disabled. It also skips handshake signatures, which prove little for an unverified
+/// certificate. This keeps old devices working whose signature schemes rustls lacks.
 #[derive(Debug)]
 pub(crate) struct AcceptAny;
 

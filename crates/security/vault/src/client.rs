@@ -16,7 +16,7 @@ use tokio::{
 };
 use types::SecretToken;
 
-/// Timeout of a call, including any login. It is shorter than an agent's timeout for the leader's response.
+/// Timeout of a call, including any login. It expires before the requesting agent stops waiting for the leader.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between logins, and between renewals.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The PKI role for leaves. Consul's `leaf-cert` role copies names from the CSR, so it is neither used nor modified.
+/// The PKI role that signs leaves. It is separate from Consul's `leaf-cert` role, which copies names from the CSR and is left untouched.
 const ROLE: &str = "praetor-leaf";
 /// The PKI role that copies SANs from the CSR, for names that Vault rejects in `alt_names`.
 const CSR_ROLE: &str = "praetor-leaf-csr";

@@ -20,10 +20,10 @@ use tokio::{
 /// Maximum number of concurrent requests, which also bounds connections.
 const REQUESTS_MAX: usize = 32;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// The connect timeout is divided among a host's addresses, so that an unreachable address leaves time to try the next.
+/// The connect timeout. It is divided among a host's addresses, so that an unreachable address leaves time to try the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long to retry after status 412. It is shorter than the call timeout, because a timeout counts as an outage.
+/// How long to retry after a lagging Vault standby returns 412. It is below the call timeout, because a timeout counts as an outage.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Backoff between retries after status 412.
 const CATCH_UP_PAUSE: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(400));
@@ -41,7 +41,7 @@ pub(crate) struct Request<'a> {
 pub(crate) struct Transport {
     pub(crate) server: VaultServer,
     host_cas: HostAuthorities,
-    /// The connection pool. It is dropped after a connection error, so that the next one picks up renewed certificate files.
+    /// The connection pool. It is dropped after a connection error, so that the next pool picks up renewed certificate files.
     pool: Mutex<Option<Pool>>,
     in_flight: Semaphore,
 }

@@ -88,14 +88,14 @@ impl Book {
         }
     }
 
-    /// Skips enums that another file covers. Only their first variant is used here.
+    /// Skips the variants of `enums`, which another golden file covers. Examples in this file use only their first variant.
     #[must_use]
     pub fn without(mut self, enums: &[&'static str]) -> Self {
         self.elsewhere.extend(enums);
         self
     }
 
-    /// Also records a hash of each example in the tagged layout, so that a change in which records are extensible fails the test.
+    /// Also records a hash of each example's tagged encoding, so that the test fails if a record becomes or ceases to be extensible.
     #[must_use]
     pub fn with_tagged_layout(mut self) -> Self {
         self.tagged = true;

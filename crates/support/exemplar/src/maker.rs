@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, fmt};
 /// Beyond this depth, options are `None` and sequences are empty, so that recursive types terminate.
 const DEPTH_MAX: u32 = 24;
 
-/// Selects the variant of the next enum with this name, after the previous steps have been applied.
+/// One step of a path to a nested enum variant. It selects the variant of the next enum with this name that the generator reaches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
     /// Name of the enum, empty for the value itself.
@@ -40,8 +40,8 @@ pub struct Made<T> {
     pub shapes: BTreeSet<String>,
 }
 
-/// Generates a deterministic, fully populated example. Options are `Some`, strings and numbers are distinct, and numbers use their
-/// full width. Sequences have two elements, the second minimal, so that they never encode like an option.
+/// Generates a deterministic, fully populated example. Options are `Some`, strings and numbers are distinct, and numbers use their full
+/// width. Sequences have two elements, so that they never encode like an option. The second element is minimal.
 ///
 /// # Errors
 /// A step names an unknown enum or variant, or the type needs a serde feature that the codec lacks.
@@ -113,7 +113,7 @@ struct Maker<'s> {
     depth: u32,
     small: bool,
     begun: bool,
-    /// Set inside a Raft membership, which is valid only if its voter IDs are among its node IDs.
+    /// Whether to generate equal IDs. Set inside a Raft membership, which is valid only if its voter IDs are among its node IDs.
     equal_ids: bool,
 }
 
@@ -143,8 +143,8 @@ macro_rules! numbers {
             if self.equal_ids && <$t>::BITS == 128 {
                 return v.$visit(<$t>::MAX - 1);
             }
-            // Stay near the type's maximum, so that changing its width changes the bytes. The margin keeps a `Duration` from overflowing
-            // when its nanoseconds carry into its seconds.
+            // Stay near the type's maximum, so that changing its width changes the bytes. The margin of 8 keeps a generated `Duration` from
+            // overflowing when its nanoseconds carry into its seconds.
             v.$visit(<$t>::MAX - 8 - <$t>::from(self.next()))
         }
     )*};

@@ -1,2 +1,2 @@
-//! Has no code. As a dev-dependency of every crate, its manifest makes `cargo test -p CRATE` resolve the same dependency features
-//! as `cargo test --workspace`, so that each dependency is built once. Release builds do not include it.
+//! An empty crate that unifies dependency features. Every crate has it as a dev-dependency, so `cargo test -p CRATE` resolves the same
+//! features as `cargo test --workspace` and each dependency is built once. Release builds do not include it.

@@ -8,7 +8,7 @@ use super::{
 use crate::format::TAGGED;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
-/// Declares a record with frozen fields, which never change, and added fields, which have tags:
+/// Declares a record that later releases can extend. Its original ("frozen") fields never change, and each added field has a tag:
 ///
 /// ```text
 /// pub struct Example { pub name: Str, }
@@ -213,7 +213,7 @@ fn items(record: &dyn Added) -> Result<Items, CodecError> {
     Ok(tags.finish(record.record(), unknown))
 }
 
-/// Fails if positional encoding would lose a field, so that the message is encoded again with tags.
+/// Fails if positional encoding would lose a field. The codec responds by encoding the message again with tags.
 fn check_positional(record: &dyn Added) -> Result<(), CodecError> {
     if layout::current() == Layout::Lossy {
         return Ok(());

@@ -54,7 +54,7 @@ impl Needs {
 thread_local! {
     static LAYOUT: Cell<Layout> = const { Cell::new(Layout::Positional) };
     static NEEDS: Cell<Needs> = const { Cell::new(Needs::NONE) };
-    /// A pending decode error of a tagged field, held until an enclosing record can add its name.
+    /// The decode error of a tagged field, kept until an enclosing record adds its own name to the message.
     static FAULT: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
@@ -106,8 +106,8 @@ pub(super) fn scoped<R>(layout: Layout, work: impl FnOnce() -> R) -> (R, Needs) 
     (result, NEEDS.get())
 }
 
-/// Runs `serialize` in the oldest layout that can represent the value, and returns the resulting format, which is at least `format`.
-/// `serialize` runs a second time if the positional layout proves insufficient.
+/// Runs `serialize` in the oldest layout that can represent the value. Also returns the format that the result needs, at least `format`. If
+/// the positional layout is insufficient, `serialize` runs a second time with tags.
 pub fn lowest<R>(format: u8, mut serialize: impl FnMut() -> R) -> (R, u8) {
     let mut layout = if format < TAGGED { Layout::Positional } else { Layout::WHOLE };
     loop {

@@ -31,7 +31,7 @@ pub(crate) struct Tag {
 }
 
 impl Tag {
-    /// A field that formats 1 to 3 hold in a packed form. Do not use this for new fields.
+    /// Tags a field that formats 1 to 3 embed ("pack") in one of the record's original fields. Do not use this for new fields.
     pub(crate) const fn packed(tag: u32) -> Self {
         Self { key: tag << 1, format: FIRST }
     }

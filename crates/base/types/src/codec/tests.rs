@@ -161,7 +161,7 @@ fn round_trip_and_refusals() {
     }
 }
 
-/// A registration includes its node's fields and passes unknown tags on to the node, so their tags must match.
+/// Applying a `Register` command copies its unknown tagged fields to the `Node`, so a tag must mean the same in both records.
 #[test]
 fn a_node_and_its_registration_have_the_same_tags() {
     let of = |record| include_str!("tags.txt").lines().filter_map(move |line| line.strip_prefix(record));

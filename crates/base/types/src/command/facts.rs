@@ -1,4 +1,4 @@
-//! Properties of a command that are checked before it is proposed. The table of values follows the definition of [`Command`].
+//! Properties of a command that are checked before it is proposed to Raft. Their values are listed after the definition of [`Command`].
 
 use super::KvOp;
 use crate::{

@@ -1,11 +1,11 @@
-//! The fields in the `added` sections of config entries, which Consul's clients and the agents of formats 1 and 2 do not know.
+//! Handles the `added` fields of config entries, which are unknown to Consul clients and to agents that support only format 1 or 2.
 
 use super::{ApiGatewayListener, EntryBody, IntentionSource, Origin, Sink, Value};
 use crate::names::{Opaque, Str};
 use std::collections::BTreeSet;
 
 impl EntryBody {
-    /// Restricts the entry so that an agent that ignores the added fields allows no more than the full entry does.
+    /// Tightens the entry for an older agent that ignores the added fields, so that the agent admits no caller that the full entry denies.
     pub fn restrict_to_released_fields(&mut self) {
         match self {
             Self::ServiceIntentions(b) => {
@@ -36,7 +36,7 @@ impl EntryBody {
                         || policy.direct_response.is_some()
                         || policy.redirect.is_some()
                 };
-                // Drop all rules. If only the restricted rule were dropped, a broader rule could match its requests.
+                // Drop all rules, not just the restrictive ones. Otherwise a broader rule could match the requests of a dropped rule.
                 if b.rules.iter().any(restricts) || !b.external_services.is_empty() {
                     b.rules.clear();
                 }

@@ -11,10 +11,10 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const ALL_NAMESPACES_PRECEDENCE: i64 = 3;
 
 impl ConfigEntry {
-    /// Whether this is the normalized `*/*` entry of its partition.
+    /// Whether this is the normalized `*/*` intentions entry of its partition.
     ///
-    /// Releases before format 4 appended `*/*` writes to the log with higher precedences, and rejected them on apply. Such writes must
-    /// still be rejected when the log is replayed.
+    /// Releases before format 4 logged `*/*` writes with higher precedences, then rejected them on apply. The precedence check excludes
+    /// those writes, so that replaying the log still rejects them.
     pub fn is_for_all_namespaces(&self) -> bool {
         let EntryBody::ServiceIntentions(body) = &self.body else { return false };
         self.name == ANY
@@ -27,8 +27,8 @@ impl ConfigEntry {
     }
 }
 
-/// Rewrites `entries` for an agent older than format 4, which ignores `*/*`. The sources of `*/*` are appended to the `*` entry of each of
-/// the partition's `namespaces`. The sources keep their precedence, so authorization decisions are unchanged.
+/// Emulates the `*/*` entry for agents older than format 4, which ignore it. Its sources are appended to the `*` entry of each namespace in
+/// the partition. They keep their precedence, so authorization decisions are unchanged.
 pub fn inline_all_namespaces(entries: &mut Vec<Arc<ConfigEntry>>, namespaces: impl Fn(&str) -> Vec<Tenancy>) {
     let wildcards: Vec<_> = entries.extract_if(.., |entry| entry.is_for_all_namespaces()).collect();
     if wildcards.is_empty() {

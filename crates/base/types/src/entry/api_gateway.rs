@@ -252,7 +252,7 @@ record!(
         /// Requests are sent with HTTP/2.
         http2: bool = "HTTP2" omit,
         tls: Option<ExternalTls> = "TLS" omit,
-        /// Marks a placeholder for an invalid reference: its requests get 500, and its connections are closed.
+        /// Marks this backend as a stand-in for an invalid reference. The proxy responds with HTTP 500, or closes the TCP connection.
         unresolved: bool = "Unresolved" omit,
     }
 );

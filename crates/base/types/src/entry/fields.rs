@@ -1,8 +1,8 @@
 //! Macros that declare a record together with the API names of its fields.
 
-/// Declares the API names of a record's fields: `field: "Name" | "alias" style`. The style is `omit` (omitted when empty), `keep`, or
-/// `flat` (flattened into the parent). An added field has its [`Origin`](super::Origin), `praetor` or `consul`, as the style, and is
-/// omitted when empty.
+/// Declares the API names of a record's fields, each as `field: "Name" | "alias" style`. The style is `omit` (omitted when empty), `keep`
+/// (always written) or `flat` (flattened into the parent). A field from a record's `added` section instead names its
+/// [`Origin`](super::Origin), `praetor` or `consul`, and is omitted when empty.
 macro_rules! fields {
     ($record:ty { $($field:ident: $name:literal $(| $alias:literal)* $style:ident,)* }) => {
         impl $record {

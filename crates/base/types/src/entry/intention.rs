@@ -152,8 +152,8 @@ record!(
     } added {
         /// Whether the client submitted the entry as a dry run, in which case its `Sources` are stored in `dry_run_sources`.
         dry_run: bool = "DryRun" | "dry_run" praetor => packed(1),
-        /// Sources whose decisions are reported in metrics but not enforced. The dry run evaluates them together with `sources`, and a
-        /// dry-run source overrides an enforced source of the same name.
+        /// Sources whose decisions are reported in metrics but not enforced. The dry run overlays them on `sources`, replacing any source
+        /// of the same name.
         dry_run_sources: Vec<IntentionSource> = "DryRunSources" | "dry_run_sources" praetor => packed(2),
     }
 );

@@ -8,12 +8,12 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The `Meta` key that marks a restricted entry. It exceeds the key length limit, so no release accepts the entry in a write.
+/// The `Meta` key that marks a restricted entry. It exceeds the key length limit, so that no release lets a client write the entry back.
 const RESTRICTED_KEY: &str = "praetor: this entry is shown without the fields of a later release. Upgrade the agent, or send the \
     request to an upgraded one, to read or change the whole entry";
 
 impl ConfigEntry {
-    /// Whether this is the restricted form of an entry. An older secondary datacenter stores that form until it is upgraded.
+    /// Whether this entry was reduced for an older agent. An older secondary datacenter stores the reduced entry until it is upgraded.
     pub fn is_restricted(&self) -> bool {
         self.meta.contains_key(RESTRICTED_KEY)
     }
@@ -23,8 +23,8 @@ impl ConfigEntry {
         self.meta.insert(Str::new_static(RESTRICTED_KEY), format!("format {format}").into());
     }
 
-    /// Returns the first format that fully enforces this entry, if older agents can decode the entry but would admit more callers. Older
-    /// agents apply one listener's settings to a whole port, so they could skip another listener's `ClientCA`.
+    /// Returns the minimum format for an API gateway whose listeners share a port but differ in hostname or TLS passthrough. Older agents
+    /// can decode such an entry, but apply one listener's settings to the whole port and could skip another's `ClientCA`.
     pub fn enforcing_format(&self) -> Option<u8> {
         let EntryBody::ApiGateway(body) = &self.body else { return None };
         let mut ports = BTreeMap::new();
@@ -61,7 +61,7 @@ impl ConfigEntry {
                 let deny =
                     |source| IntentionSource { action: "deny".into(), permissions: Vec::new(), ..source };
                 let mut sources: Vec<_> = body.sources.drain(..).map(deny).collect();
-                // A wildcard source covers only one partition, peer or sameness group, so each origin needs its own deny.
+                // A wildcard source covers only one partition, peer or sameness group, so add a wildcard deny for each one in use.
                 let origin = |s: &IntentionSource| [&s.partition, &s.peer, &s.sameness_group].map(Str::clone);
                 let mut open: BTreeSet<_> = sources.iter().map(origin).chain([Default::default()]).collect();
                 for source in sources.iter().filter(|s| s.name == ANY && s.namespace == ANY) {
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(origins, ["all", "", "west", "shop"]);
     }
 
-    /// A kind that gains a critical field needs an arm in `close`. An error is not safe: the proxy would keep its last configuration.
+    /// Each kind with a critical field needs an arm in `close`. Otherwise encoding fails, and an older agent's proxy keeps stale rules.
     #[test]
     fn every_declared_field_has_a_form_for_every_older_agent() {
         for kind in EntryKind::ALL {

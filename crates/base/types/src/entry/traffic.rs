@@ -155,7 +155,7 @@ record!(
         max_concurrent_streams: u32 = "MaxConcurrentStreams" | "max_concurrent_streams" omit,
         idle_timeout: Span = "IdleTimeout" | "idle_timeout" omit,
         max_connection_duration: Span = "MaxConnectionDuration" | "max_connection_duration" omit,
-        /// Makes the first four limits above unlimited when unset, instead of using Envoy's defaults.
+        /// Removes Envoy's default from each of the first four limits above, so that an unset limit means unlimited.
         unlimited: bool = "Unlimited" omit,
     }
 );

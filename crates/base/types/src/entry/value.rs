@@ -1,4 +1,4 @@
-//! Encoding and decoding of record fields by API name. The caller chooses the output format.
+//! Encodes and decodes config entry fields by their API names. The caller chooses the output format.
 #![expect(clippy::wildcard_enum_match_arm, reason = "the set of JSON types does not grow")]
 
 use super::Shape;
@@ -19,7 +19,7 @@ pub struct Span(pub i64);
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Hundredths(pub i64);
 
-/// A number with four decimals, as a whole number of ten-thousandths. For a percentage, that is parts per million.
+/// A fixed-point number with four decimal places, stored in ten-thousandths. For a percentage, the unit is parts per million.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Decimal(pub i64);
 
@@ -112,7 +112,7 @@ impl<'a> Reading<'a> {
         out
     }
 
-    /// Reads a field, unless it is `null`. As a function, this is compiled once per field type instead of once per field.
+    /// Reads a field, unless it is `null`. Not inlined, so that it is compiled once per field type instead of once per field.
     #[inline(never)]
     pub(super) fn field(&mut self, name: &str, field: &mut impl Value, from: &Json) {
         if !from.is_null() {
@@ -168,7 +168,7 @@ pub trait Value: Default {
     fn shape() -> Shape;
     /// Whether the value counts as empty, for fields that are omitted when empty.
     fn is_zero(&self) -> bool;
-    /// A value with every part set, which shows all fields of a record. Lists and maps have one item.
+    /// Returns an example value with every field set. Lists and maps have one item.
     fn sample() -> Self;
     /// Writes the value to `out`.
     fn show(&self, out: &mut dyn Sink);

@@ -2,7 +2,7 @@
 //!
 //! They are part of the API and of the RPC protocol: clients and older agents match on them, so they never change.
 
-/// A refusal without details, and the prefix of every refusal that names a permission.
+/// The message of an ACL denial without details. Denials that name a permission start with it.
 pub const PERMISSION_DENIED: &str = "Permission denied";
 /// The token does not exist. Also the prefix of the message for an unknown auth method.
 pub const ACL_NOT_FOUND: &str = "ACL not found";

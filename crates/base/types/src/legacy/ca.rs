@@ -1,4 +1,5 @@
-//! The Vault credential is packed into the CA's private key field. The configured provider determines what that field holds.
+//! Formats 1 to 3 store the Vault credential in the CA's private key field. The configured provider tells whether the field holds a key or
+//! a credential.
 
 use crate::{
     SecretToken, Str,

@@ -8,8 +8,8 @@ use crate::{
 };
 use serde_json::Value as Json;
 
-/// The `Meta` key that holds the full body. Only older agents expose it. The key exceeds the length limit, so it cannot collide with a
-/// user's key, and older agents reject a client's attempt to write the fallback entry back.
+/// The `Meta` key that holds the full body. Only older agents show it to clients. It is deliberately longer than the key length limit: no
+/// user key can collide with it, and an older agent rejects any write that includes it.
 const FULL_BODY_KEY: &str = "praetor: this entry has fields that this agent does not understand. Upgrade the agent, or \
     send the request to an upgraded one, to read or change the entry";
 

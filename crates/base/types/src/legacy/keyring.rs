@@ -1,4 +1,4 @@
-//! In a keyring response, the pool's partition is packed into the per-member messages, which older agents forward unchanged.
+//! Formats 1 to 3 carry a keyring response's partition as one of its per-member messages, which older agents forward unchanged.
 
 use crate::{
     Str,

@@ -10,8 +10,8 @@ use crate::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const SEPARATOR: char = '\0';
-/// Placeholder peer for an intention source that allows a sameness group. Agents of formats 1 and 2 ignore groups and would allow the
-/// local service of that name, but they never match a source with a peer. Group sources that only restrict need no placeholder.
+/// A placeholder peer name, set on an intention source that allows a sameness group. Agents of formats 1 and 2 ignore the group and would
+/// allow the local service of that name. The placeholder keeps the source from matching. Sources that only restrict access do not need it.
 const GROUP_PEER: &str = "\0";
 
 fn join(partition: &str, namespace: &str, name: &str) -> Option<Str> {

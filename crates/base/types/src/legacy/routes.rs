@@ -1,5 +1,7 @@
-//! An agent of format 1 or 2 drops an `http-route` that denies requests, so those requests would fall through to the listener's other
-//! routes. The other routes are therefore sent without rules, with the full body in `Meta` for agents of format 3 to restore.
+//! Keeps agents of formats 1 and 2 from bypassing an `http-route` that denies requests.
+//!
+//! These agents drop such a route, so its requests would fall through to the listener's other routes. Those other routes are therefore sent
+//! without rules. Agents of format 3 restore the rules from a copy in `Meta`.
 
 use super::entry::with_full_body;
 use crate::{

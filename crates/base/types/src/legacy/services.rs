@@ -10,7 +10,7 @@ use crate::{
 };
 use std::{borrow::Cow, sync::Arc};
 
-/// Returns the instance in its format 3 in-memory form, so that content hashes stay the same across releases.
+/// Returns the instance as format 3 held it in memory. Hashing this form keeps content hashes the same across releases.
 pub fn as_released(service: &NodeService) -> Cow<'_, NodeService> {
     service.packed().map_or(Cow::Borrowed(service), Cow::Owned)
 }
@@ -51,7 +51,7 @@ impl Packed for NodeService {
     }
 }
 
-/// Imported instances have no peer name until the import is applied, so the import unpacks their `PeerMeta` itself.
+/// Unpacks each instance's `PeerMeta`. The instances cannot do that themselves, because they get their peer name only on apply.
 impl Packed for Import {
     fn unpack(&mut self) -> Result<(), CodecError> {
         for row in &mut self.set {

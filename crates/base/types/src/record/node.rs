@@ -18,7 +18,7 @@ extensible! {
         pub address: Str,
         /// Datacenter it belongs to.
         pub datacenter: DatacenterName,
-        /// Owner (nodes live in a partition; the namespace is always the default one).
+        /// The node's partition. The namespace is always the default one.
         pub tenancy: Tenancy,
         /// Peer it was imported from.
         pub peer: PeerName,

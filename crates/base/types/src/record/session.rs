@@ -54,7 +54,7 @@ extensible! {
         pub name: Str,
         /// Node that it belongs to.
         pub node: NodeName,
-        /// Lock delay as submitted, in nanoseconds: how long its keys cannot be locked after invalidation.
+        /// How long the session's keys cannot be locked after it is invalidated, in nanoseconds, as submitted by the client.
         pub lock_delay_ns: u64,
         /// What happens to the locked keys on invalidation.
         pub behavior: SessionBehavior,
@@ -64,7 +64,7 @@ extensible! {
         pub ttl_ns: u64,
         /// Ids of checks that it depends on.
         pub node_checks: Vec<Str>,
-        /// Checks of services that it depends on; `None` is the API's `null`.
+        /// The service checks that the session depends on. `None` appears as `null` in the API.
         pub service_checks: Option<Vec<SessionServiceCheck>>,
         /// Partition and namespace.
         pub tenancy: Tenancy,

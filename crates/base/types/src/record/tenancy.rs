@@ -32,7 +32,7 @@ extensible! {
         pub description: Str,
         /// Metadata.
         pub meta: Option<Map>,
-        /// Default policies and roles of its tokens, as a JSON object: see [`crate::acl::NamespaceDefaults`].
+        /// The default policies and roles of the namespace's tokens, as a JSON object. See [`crate::acl::NamespaceDefaults`].
         pub acls: Option<Opaque>,
         /// Raft indexes.
         pub index: RaftIndex,

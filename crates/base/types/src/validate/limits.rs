@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 /// Longest service ID, and longest name of a service, node, prepared query or session, in bytes.
 pub const NAME_LEN_MAX: usize = 1024;
-/// Longest check ID or name, in bytes. Higher than the limit for services, because the defaults embed the service's ID or name.
+/// Longest check ID or name, in bytes. It exceeds the limit for services, because a check's default ID and name embed the service's.
 pub const CHECK_NAME_LEN_MAX: usize = 2048;
 /// Maximum number of tags on a service instance.
 pub const TAGS_MAX: usize = 10_000;

@@ -103,7 +103,7 @@ impl HttpClient for Client {
             ..cloud_credentials::Request::default()
         };
         Box::pin(async move {
-            // `azure_identity` would retry an I/O error until the lookup timed out, and the timeout would hide the cause.
+            // Keep I/O errors from `azure_identity`, which would retry them until the lookup timed out and so hide the cause.
             let answer = self
                 .fetch
                 .fetch(request)

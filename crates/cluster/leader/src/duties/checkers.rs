@@ -1,4 +1,4 @@
-//! Removes unresponsive checkers of external nodes, and fails the checks once no checker remains.
+//! Removes unresponsive checkers (agents that run the checks of external nodes). Marks those checks critical once no checker remains.
 
 use super::{Duties, Halt};
 use std::{collections::BTreeMap, time::Duration};
@@ -13,7 +13,7 @@ use types::{
 pub(crate) const CHECKERS_INTERVAL: Duration = Duration::from_secs(1);
 /// A checker is removed after this long without a report, which is four heartbeat intervals.
 const CHECKER_TIMEOUT: Duration = Duration::from_secs(12);
-/// Additional time before checks fail, so that a sole checker can restart.
+/// How long after the last checker's removal the checks turn critical. The delay gives a sole checker time to restart.
 const UNCHECKED_TIMEOUT: Duration = Duration::from_secs(18);
 
 /// A partition, and either a checker's name and heartbeat index, or `None` if the partition has no checker.

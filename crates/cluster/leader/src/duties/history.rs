@@ -8,7 +8,7 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Interval between KV history expiry passes, and so the time by which a version may outlive its maximum age.
+/// Interval between KV history expiry passes. A version may outlive its maximum age by up to this long.
 pub(crate) const HISTORY_INTERVAL: Duration = Duration::from_secs(5);
 
 impl<R> Duties<'_, R> {

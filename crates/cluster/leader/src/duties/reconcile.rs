@@ -17,10 +17,10 @@ use types::{
 };
 
 const EVENTS_MAX: usize = 256;
-/// Maximum attempts to reconcile a node that is modified concurrently, before leaving it to the next full reconciliation.
+/// Maximum attempts to reconcile a node that is being modified concurrently. After that, it waits for the next full reconciliation.
 const ATTEMPTS_MAX: u32 = 4;
 
-/// Case-folded node names by partition, each with the reason for which it may be deregistered.
+/// The nodes to reconcile, by partition and case-folded name. `Gone` says whether a node without a member may be deregistered.
 pub(super) type Nodes = BTreeMap<Tenancy, BTreeMap<Str, Gone>>;
 
 impl<R> Duties<'_, R> {
@@ -157,7 +157,8 @@ impl<R> Duties<'_, R> {
         }
         let is_member = |owner: &Tenancy, name: &Str| nodes.get(owner).is_some_and(|n| n.contains_key(name));
         gossip.retain(|(owner, name)| !is_member(owner, name));
-        // Nodes can lack a member because the member list is still incomplete after a start, or because a snapshot was restored.
+        // Deregister nodes without a member only after a grace period. The member list may be incomplete after startup, or the nodes may
+        // come from a restored snapshot.
         let now = self.started.elapsed();
         let is_complete = now >= self.config.reconcile_interval;
         for (owner, node) in

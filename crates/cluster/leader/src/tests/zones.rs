@@ -156,8 +156,8 @@ fn a_server_that_became_a_read_replica_gives_its_vote_up() {
     assert_eq!(w.at(STABLE), [], "and neither votes again");
 }
 
-/// Servers fail and recover at random. In the end each live zone has one voter, each lost zone is replaced by a standby if one
-/// exists, and no step loses the quorum.
+/// Servers fail and recover at random, and no step may lose the quorum. In the end, each live zone must have a voter, and a standby must
+/// replace each lost zone where one is available.
 #[test]
 fn any_history_ends_with_one_vote_for_each_zone() {
     for seed in 0..300 {

@@ -24,7 +24,7 @@ use types::{
 
 /// Backoff between attempts to reach the servers.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
-/// Maximum concurrent join targets. Also the number of members remembered from the previous run that one attempt tries.
+/// Maximum number of concurrent joins. Also limits how many members remembered from the previous run are tried per attempt.
 const TARGETS_AT_ONCE: usize = 8;
 
 pub(super) struct PartitionClient {
@@ -39,8 +39,8 @@ pub(super) struct PartitionClient {
     targets: Mutex<Vec<String>>,
 }
 
-/// Builds the default pool's settings. `local.snapshot` stays with the partition's pool, so that an older release finds it after a
-/// rollback.
+/// Builds the default pool's settings, with a separate snapshot file. The partition's pool keeps `local.snapshot`, which is the file that
+/// an older release reads after a rollback.
 fn default_pool(lan: &Lan, own: &GossipHandle, participation: Participation) -> DriverConfig {
     let snapshot_file = lan.config.snapshot_file.as_ref().map(|file| file.with_file_name("default.snapshot"));
     DriverConfig { snapshot_file, keyring: own.keys(), participation, ..lan.config.clone() }
@@ -106,7 +106,7 @@ impl PartitionClient {
         Ok(joined)
     }
 
-    /// With `may_move`, this client may join a different cluster if its current cluster has no live server.
+    /// Joins all `targets`. With `may_move`, this client may switch to a different cluster if its current cluster has no live server.
     async fn join_all(&self, targets: Vec<String>, may_move: bool) -> Result<usize, JoinError> {
         let attempts = stream::iter(targets).map(|target| self.join_one(target, may_move));
         let results: Vec<_> = attempts.buffer_unordered(TARGETS_AT_ONCE).collect().await;

@@ -102,7 +102,7 @@ impl Pools {
     async fn observe_default(&mut self) {
         let own = self.members.pool();
         let seen = DefaultPool::of(&own.members(), &own.local_member().name);
-        // A server without partition pools rotates keys only in the default pool.
+        // Copy key changes to the partition pools, because a server without such pools rotates only the default pool's keys.
         let keys = own.keys().filter(|_| seen.fallback);
         self.default.send_if_modified(|before| std::mem::replace(before, seen.clone()) != seen);
         if let (Some(before), Some(now)) = (std::mem::replace(&mut self.keys, keys.clone()), keys)
@@ -146,7 +146,8 @@ impl Pools {
         self.current.len() == target.len()
     }
 
-    /// The path includes the creation index, so a recreated partition does not inherit its predecessor's keys, even during log replay.
+    /// Returns the directory of a partition's pool. Its name includes the creation index, so that a recreated partition does not inherit
+    /// old keys, even during log replay.
     fn directory(&self, partition: &str, index: u64) -> Option<PathBuf> {
         Some(self.partitions_dir.as_ref()?.join(format!("{partition}.{index}")))
     }

@@ -28,7 +28,7 @@ use types::{
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// Timeout of a request to another server.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the default pool keeps a client that has moved to its partition's pool. After an earlier removal, gossip still in flight would
+/// How long the default pool keeps a client that has moved to its partition's pool. If it were removed sooner, gossip still in flight would
 /// revive the member.
 const REMOVE_AFTER: Duration = Duration::from_secs(5);
 

@@ -15,7 +15,7 @@ use types::{
 /// Interval for rechecking which node owns the ID in the catalog.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whether the catalog has this server's node ID registered to `twin`, which makes `twin` the original.
+/// Whether the catalog lists this server's node ID under the name `twin`. If so, `twin` is the original and this server is the clone.
 async fn is_registered(own: &AsServer, twin: &NodeName, id: &str) -> bool {
     let query = Query::NodeState { tenancy: Tenancy::default(), node: twin.clone() };
     let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };

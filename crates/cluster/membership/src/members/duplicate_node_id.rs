@@ -13,7 +13,7 @@ use types::{
 /// How long two members must both be alive before they are reported. An agent that restarts elsewhere under a new name looks like a
 /// duplicate until gossip detects that the old member has failed.
 pub const REPORT_AFTER: Duration = Duration::from_secs(10);
-/// Delay between scans, per member. A scan sorts all members, so this keeps the CPU load independent of the pool size.
+/// Delay between scans, multiplied by the number of members. Scaling the delay keeps the CPU load steady as the pool grows.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(20);
 
 /// Returns the live members with node ID `id` and a name other than `own_name`.
@@ -100,8 +100,8 @@ impl Clones {
     }
 }
 
-/// Maps server IDs to addresses. For a duplicate ID it prefers a live member, then the previously known address, because a clone
-/// would respond as the original but from a different log.
+/// Maps server IDs to addresses. If servers share an ID, it prefers a live one, then the one at the address in `before`. This keeps Raft
+/// from talking to a clone, which has a different log.
 pub fn places(
     servers: &[ServerInfo],
     before: &BTreeMap<u128, SocketAddr>,

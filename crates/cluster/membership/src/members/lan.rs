@@ -152,7 +152,7 @@ impl Members {
         self.0.changes.send_modify(|version| *version += 1);
     }
 
-    /// Forwards all events of a pool that is or may become the agent's own, until `tasks` shut down.
+    /// Forwards the member and user events of `pool` until `tasks` shut down. Call it for any pool that may become the agent's own.
     pub(crate) fn attach(&self, pool: &GossipHandle, mut events: mpsc::Receiver<MemberEvent>, tasks: &Tasks) {
         let Some(mut user_events) = pool.user_events() else { return };
         let (this, pool, stop) = (self.clone(), pool.clone(), tasks.shutdown().clone());
@@ -198,7 +198,7 @@ impl Members {
         }
     }
 
-    /// Records a removed server, because a prune drops it from the member list before the leader can see that it has left.
+    /// Remembers a server that left and was pruned. Pruning drops it from the member list before the leader can see that it left.
     fn note_forgotten(&self, event: &MemberEvent) {
         let member = event.member();
         if member.server().is_none() {

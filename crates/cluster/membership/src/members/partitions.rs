@@ -29,8 +29,8 @@ pub(crate) fn lacks_pools(member: &Member) -> bool {
     is_server(member) && !has_pools(member) && member.status != MemberStatus::Left
 }
 
-/// Whether a server accepts a member of the pool of `partition`. Only that partition's clients count: servers and the nodes of
-/// other partitions are never learned from this pool.
+/// Whether a server accepts `member` from the gossip pool of `partition`. It accepts only that partition's clients, never servers or the
+/// nodes of other partitions.
 pub(crate) fn admit(partition: &str, member: &Member) -> bool {
     !is_server(member) && member.tag(PARTITION_TAG) == partition
 }
@@ -42,8 +42,8 @@ pub fn node_name(member: &Member) -> &str {
 
 /// Combines the default pool with the admitted members of the partitions' pools, sorted by name.
 ///
-/// A client that has changed pools appears in both pools. Its merged status prefers alive over failed, and failed over left, so that
-/// leaving one pool never deregisters a node that is still in the other pool. On a tie, the partition's pool wins.
+/// A client that has changed pools appears in both. Its healthier status wins (alive, then failed, then left), so that leaving one pool
+/// never deregisters a node that is still in the other. On a tie, the partition's pool wins.
 pub(crate) fn merge<'a>(
     default: impl Iterator<Item = &'a Member>,
     pooled: impl Iterator<Item = &'a Member>,

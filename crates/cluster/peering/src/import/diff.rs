@@ -158,7 +158,7 @@ fn entries<T>(map: &Option<BTreeMap<Str, T>>) -> impl Iterator<Item = (&Str, &T)
     map.iter().flatten()
 }
 
-/// Estimated memory of an instance, in bytes. A node's size is charged again to every instance on that node.
+/// Estimates the memory of an instance, in bytes. Each instance is charged the full size of its node, even if the node is shared.
 pub(super) fn size(row: &CheckServiceNode) -> usize {
     fn map<T>(map: &Option<BTreeMap<Str, T>>, len: impl Fn(&T) -> usize) -> usize {
         let entries: usize = entries(map).map(|(key, value)| ENTRY_BYTES + key.len() + len(value)).sum();

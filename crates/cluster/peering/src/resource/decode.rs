@@ -67,7 +67,7 @@ pub(crate) fn instance(
     Ok(CheckServiceNode { node: Arc::new(node), service: Arc::new(service), checks })
 }
 
-/// Checks an instance's required fields. Proxies dial a sidecar's address; other instances may have any address, even a URL.
+/// Checks an instance's required fields. A sidecar's address must also be an IP or host name, because proxies dial it.
 fn check_complete(node: &Node, service: &NodeService) -> Result<(), Refusal> {
     if node.name.is_empty() || service.id.is_empty() {
         return Err(Refusal::invalid("node name or service ID is missing"));

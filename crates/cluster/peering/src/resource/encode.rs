@@ -1,4 +1,4 @@
-//! Encodes `ExportedService`. Only the fields written here leave the cluster: no check output or definition, proxy settings or indexes.
+//! Encodes `ExportedService`. Only the fields written here reach a peer. Check output and definitions, proxy settings and indexes do not.
 
 use super::{OVERALL_CHECK, VIRTUAL_TAG, worst_status};
 use crate::wire::Writer;

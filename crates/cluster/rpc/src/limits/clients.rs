@@ -152,7 +152,7 @@ impl ClientLimits {
         Ok(())
     }
 
-    /// Delays a rejection, by a time that grows with the number of pending rejections. Cancel safe.
+    /// Sleeps before a rate limit rejection is sent. The delay grows with the number of pending rejections. Cancel safe.
     pub async fn hold(&self) {
         self.holds.wait().await;
     }

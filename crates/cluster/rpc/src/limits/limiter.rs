@@ -85,7 +85,7 @@ enum Key {
     Token(Str),
     /// Requests without a token. They are counted per address, so that one client cannot block all logins.
     Anonymous(IpAddr),
-    /// Requests with a nonexistent token, counted per address so that random tokens do not get fresh buckets.
+    /// Requests with a nonexistent token. They are counted per address, so that a client cannot get new buckets by inventing tokens.
     Unknown(IpAddr),
 }
 
@@ -101,9 +101,9 @@ struct Table {
 }
 
 impl Table {
-    /// Returns the bucket for `key`. The main table evicts only fully refilled buckets, so eviction loses no state. While the main table is
-    /// full, new clients use the overflow table, which a flood can reset. That is preferable to one shared overflow bucket, which a flood
-    /// could drain to lock out all other new clients.
+    /// Returns the bucket for `key`. The main table evicts only fully refilled buckets, so eviction loses no state. While it is full, new
+    /// clients get buckets in the overflow table. A flood can reset those buckets, but cannot lock out other new clients, as it could with
+    /// a single shared bucket.
     fn bucket(&mut self, key: (Key, bool), rate: f64, now: Instant) -> &mut Bucket {
         let len = self.buckets.len();
         let due = |(left, at): (usize, Instant)| {
@@ -182,8 +182,8 @@ impl Limiter {
         per_second(own.or_else(|| tokens.rates.get(writes)))
     }
 
-    /// Counts a request against the address and token limits. A request that exceeds either limit is charged to neither, so a noisy token
-    /// does not starve other clients behind the same agent.
+    /// Counts a request against the address and token limits. A rejected request is charged to neither, so that a noisy token cannot use up
+    /// the address quota of other clients behind the same agent.
     pub(super) fn count(&mut self, call: Call, holder: &Holder, now: Instant) -> Result<(), Excess> {
         let (by_address, by_token) = (self.address_rate(call), self.token_rate(holder, call.writes));
         let (table, address) = match call.source {

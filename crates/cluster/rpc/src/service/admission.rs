@@ -28,13 +28,13 @@ impl Service {
         };
         let call = self.call(origin, &envelope);
         let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
-        // Token resolution is exempt from that token's limit. Otherwise it would use up the quota of the request that triggered it.
+        // Resolving a known token does not count against its limit, or it would use up the quota of the request that needs the token.
         let token =
             Some(&envelope.token).filter(|token| !resolves || self.token_tenancy_now(token).is_none());
         let Some(Err(refusal)) = call.map(|call| limits.admit(call, token, Instant::now())) else {
             return self.handle(envelope);
         };
-        // Delay token resolution instead of rejecting it: an older agent would apply its ACL down policy, which may grant more access.
+        // Delay token resolution instead of rejecting it. An older agent would fall back to its ACL down policy, which may allow more.
         let delayed = resolves.then_some(envelope);
         Box::pin(async move {
             limits.hold().await;

@@ -95,11 +95,11 @@ impl Service {
         }
         let done = store.bootstrapped_at();
         if done == 0 && server.initial_management {
-            // The leader is about to store the configured management token. `NoLeader` makes the caller retry, and the retry is rejected.
+            // The leader is about to store the configured management token. `NoLeader` makes the caller retry once bootstrapping is closed.
             return Err(RequestError::NoLeader);
         }
         match self.server_tasks.get().and_then(|tasks| tasks.take_reset_index(done)) {
-            // Reject before proposing. In the log, the command could follow a restore that resets the bootstrap, and then succeed.
+            // Reject before proposing. Otherwise a restore ahead of this command in the log could reopen bootstrapping and let it succeed.
             None if done > 0 => Err(RequestError::Refused(Str::from(bootstrap_closed(done)))),
             reset => Ok(reset),
         }

@@ -1,7 +1,7 @@
 //! Moves blocking queries away from a server that has stopped, become unresponsive or lost its leader.
 //!
-//! A blocked query produces no traffic, so servers with blocked queries are polled for their leader. Queries move from a leaderless server
-//! to a server that has a leader. While no server has a leader, queries do not move, and stale queries keep waiting.
+//! A blocked query produces no traffic, so the agent polls each server that holds one to see if it has a leader. If it has none, its
+//! queries move to a server that does. While no server has a leader, queries do not move, and stale queries keep waiting.
 
 use super::{Service, freshness::CUT_OFF_AFTER};
 use crate::{
@@ -18,7 +18,7 @@ use tokio::{
 };
 use types::RequestError;
 
-/// A blocking query that fails after this long is assumed to have been accepted by its server.
+/// A blocking query that fails after at least this long is assumed to have been waiting on its server, rather than refused by it.
 const PARKED_AFTER: Duration = Duration::from_secs(1);
 /// Minimum wait time of a query that has moved to another server. A wait of zero would select the server's default.
 const WAIT_MIN: Duration = Duration::from_millis(25);
@@ -82,7 +82,7 @@ impl Forwarded {
         };
         self.replaced = answer.is_none();
         if matches!(&answer, Some(Ok(Response::Query(found))) if found.meta.last_contact > CUT_OFF_AFTER) {
-            // Schedule one leader check of this server, so that later reads move to a server with newer data if one exists.
+            // This server is cut off from its leader. Schedule one check of it, so that later reads can move to a fresher server.
             drop(servers.monitor(server));
         }
         answer.unwrap_or(Err(RequestError::NotLeader))

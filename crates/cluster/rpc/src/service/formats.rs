@@ -19,8 +19,8 @@ impl Service {
         command: Command,
     ) -> Result<(u64, CommandResponse), RequestError> {
         let needs = command.facts().format;
-        // Skip the local format check for checker heartbeats, so that an older server that is joining does not block the heartbeats. This
-        // is safe: the leader repeats the check, and an older leader cannot decode the command at all.
+        // Heartbeats of external checkers skip the local format check, so that an older server that is joining cannot block them. This is
+        // safe, because the leader repeats the check, and an older leader cannot decode the command at all.
         if self.is_own(datacenter.as_deref())
             && !is_checker_report(&command)
             && let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(needs))
@@ -69,7 +69,7 @@ pub(super) fn is_supported_by_all(command: &Command) -> bool {
     command.facts().format == FIRST
 }
 
-/// Converts the response to a fallback query into the response to the original query.
+/// Converts an older server's response to a substitute query into the form that the original query expects.
 pub(super) fn newer(answer: Response) -> Response {
     if let Response::Query(QueryResponse { meta, result }) = answer {
         Response::Query(QueryResponse { meta, result: result.newer() })

@@ -1,6 +1,6 @@
 //! Decides whether this server's state is fresh enough for a request, and waits for it to catch up.
 //!
-//! Missing state must not look like empty state: a server without state resolves no tokens and serves no reads from it.
+//! A server that has no state yet neither resolves tokens nor serves reads locally, because the results would wrongly look empty.
 
 use super::{ServerSide, Service};
 use crate::{
@@ -43,15 +43,15 @@ impl ServerSide {
 }
 
 impl Service {
-    /// Whether a stale request must be forwarded, as on a client agent, because this server has no state or cannot keep it current.
-    /// Requests with the internal token wait instead, because that token is valid only on this server.
+    /// Whether this server must forward a stale request, because it has no state or cannot keep its state current. A request with the
+    /// internal token is never forwarded, because that token is valid only on this server.
     pub(super) fn lacks_state_for(&self, server: &ServerSide, token: &SecretToken) -> bool {
         (!server.has_state() || server.consensus.is_stalled())
             && !server.consensus.leadership().is_leader
             && token != self.access.own_token()
     }
 
-    /// Whether to reject an inbound RPC because this server has no state. The sender then tries another server; forwarding could loop.
+    /// Whether to reject an inbound RPC because this server has no state. Forwarding could loop, so the sender must try another server.
     pub(super) fn rejects_without_state(&self, server: &ServerSide, envelope: &Envelope) -> bool {
         let stale = if let Body::Query { options, .. } = &envelope.body {
             options.consistency == Consistency::Stale
@@ -60,7 +60,7 @@ impl Service {
         } else {
             return false;
         };
-        // Other datacenters retry only a few times, so their non-stale requests wait for a leader instead.
+        // Do not reject another datacenter's non-stale request, because its sender retries only a few times. It waits for a leader instead.
         (stale || envelope.datacenter.is_none())
             && self.lacks_state_for(server, &envelope.token)
             && self.is_own(envelope.datacenter.as_deref())
@@ -74,8 +74,8 @@ impl Service {
         Box::pin(self.catch_up(server, Instant::now() + self.config.hold)).await
     }
 
-    /// Waits until this server has state or its startup period ends. Rolling-restart scripts treat a successful stale read as proof that a
-    /// restarted server has caught up, and then stop the next server.
+    /// Waits until this server has state or its startup period ends. This delays stale reads, because rolling-restart scripts take a
+    /// successful one as proof that the server has caught up, and then stop the next server.
     pub(super) async fn await_state_at_startup(&self, server: &ServerSide) {
         if !server.has_state() {
             let _ = timeout_at(self.startup_end, server.consensus.wait_for_state()).await;

@@ -17,7 +17,7 @@ pub(super) fn are_listed(query: &Query, format: u8) -> bool {
         )
 }
 
-/// Restricts the routes in `result`, also considering other namespaces' routes in `store`. A change of any route wakes the query.
+/// Restricts the routes in `result` that share a listener with a denying route. That route may be in any namespace of `store`.
 pub(super) fn close(store: &Store, result: &mut QueryResult) {
     let all = run_query(store, &Query::AllConfigEntries, &[]).0;
     if let (QueryResult::ConfigEntries(listed), QueryResult::ConfigEntries(all)) = (result, all) {

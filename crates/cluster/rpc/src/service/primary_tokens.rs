@@ -1,6 +1,6 @@
-//! Until tokens have been replicated, the servers of a secondary datacenter resolve them in the primary.
+//! Lets the servers of a secondary datacenter resolve tokens in the primary until tokens have been replicated.
 //!
-//! This is how an operator sets the first replication token with the primary's management token.
+//! An operator needs this to set the first replication token, using the primary's management token.
 
 use super::{ServerSide, Service, routing::unexpected};
 use crate::{
@@ -109,7 +109,7 @@ impl Service {
             check()?;
             return self.ask_primary(query, &token).await;
         }
-        // No local index tracks this token's permissions, so return the full listing instead of changes.
+        // Return the full listing instead of a delta, because changes to this token's permissions cannot be detected locally.
         let query = if let Query::Changes(query) = query { query.listing } else { query };
         let response = tokio::select! {
             biased;

@@ -19,8 +19,8 @@ use types::{
 
 /// How long a stale change query waits for this server to reach an index that another server reported.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval at which a lagging change query asks the same leader for confirmation again. It is long because thousands of queries may be
-/// waiting on a partitioned server.
+/// How often a change query on a lagging server asks the same leader to confirm that the state is current. The interval is long, because
+/// thousands of queries may be waiting on a partitioned server.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
 impl ports::Reader for Service {
@@ -83,7 +83,7 @@ impl ports::Reader for Service {
         }
         let server = self.readable_now(options)?;
         let store = server.hub.load();
-        // A rejected token gets no result version, so its request cannot be served from a cache.
+        // Return no version for a rejected token, so that its request cannot be served from a cache.
         let caller = self.caller(server, &store, query, options).ok()?;
         let mut topics = topics_of(query, is_narrowed(options) || !caller.rights.allows_everything());
         topics.extend(acl::exports::topics(&caller, query).iter().cloned());
@@ -91,7 +91,7 @@ impl ports::Reader for Service {
     }
 }
 
-/// Why a server cannot answer a read of its own datacenter from its state alone.
+/// The reason why a server cannot answer a read for its own datacenter from local state alone.
 enum Detour {
     /// The server has no state yet, or lags behind the leader.
     NoState,
@@ -103,7 +103,7 @@ enum Detour {
 
 impl Service {
     fn detour(&self, server: &ServerSide, options: &QueryOptions) -> Option<Detour> {
-        // Non-stale reads wait for the initial state, but are forwarded if this server lags.
+        // A server without state forwards stale reads. Other reads wait for the state, unless this server lags far behind the leader.
         let may_leave = options.consistency == Consistency::Stale || server.consensus.is_stalled();
         if may_leave && self.lacks_state_for(server, &options.token) {
             Some(Detour::NoState)
@@ -176,7 +176,7 @@ impl Service {
         let now = Instant::now();
         let (mut hold, deadline) = (now + self.config.hold, now + self.wait(options));
         if options.consistency == Consistency::Stale && !server.has_state() {
-            // Extend the hold timeout for this server's internal watches. Otherwise they would back off, and see the initial state late.
+            // Let this server's internal watches wait longer for the initial state. On a timeout they would back off, and see it late.
             hold +=
                 options.max_wait.filter(|_| options.token == *self.access.own_token()).unwrap_or_default();
         }
@@ -213,7 +213,7 @@ impl Service {
             let until = if options.max_stale.is_some() { hold } else { hold.max(deadline) };
             Box::pin(self.await_index(server, query, until)).await;
         }
-        // A blocked query survives leader changes, because this server applies only committed entries.
+        // A blocked query can keep waiting through a leader change, because this server applies only committed entries.
         let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
             Box::pin(async move {
                 if server.answers_stale(options) {
@@ -230,7 +230,7 @@ impl Service {
         Ok(SharedResponse { meta: meta(server, &found, consistency), found })
     }
 
-    /// Waits for a lagging server to reach the index of a stale change query. On timeout, the query reports a gap.
+    /// Waits for this server to reach the index that a stale change query starts from. On timeout, the client is told to list again.
     async fn await_index(&self, server: &ServerSide, query: &ChangesQuery, until: Instant) {
         let entry = {
             let store = server.hub.load();
@@ -238,7 +238,7 @@ impl Service {
         };
         let give_up = async {
             sleep(LAG_TIMEOUT).await;
-            // A listing older than the client's would resurrect failed instances. Send it only once a leader confirms it or the wait ends.
+            // A listing older than the client's would revive failed instances. Wait until a leader confirms that this state is current.
             if query.relist {
                 let _ = timeout_at(until, self.await_confirmation(server, until)).await;
             }

@@ -31,7 +31,7 @@ impl Service {
         }
     }
 
-    /// Strips a local token from a request for another datacenter, where it is unknown. The request becomes anonymous.
+    /// Strips a local token from a request to another datacenter, which would not know the token. The request becomes anonymous.
     ///
     /// # Errors
     /// This server has no state yet, so it cannot tell whether the token is local.

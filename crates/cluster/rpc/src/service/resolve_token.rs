@@ -18,7 +18,7 @@ const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 /// Accessor ID of callers that the down policy handles.
 const DOWN_ACCESSOR: &str = "primary-dc-down";
 
-/// How long a client agent caches a token's tenancy. It changes only if the secret is reused for a new token.
+/// How long a client agent caches a token's tenancy, which can change only if the secret is reused for a new token.
 const TENANCY_TTL: Duration = Duration::from_secs(600);
 /// How long a request waits for a tenancy refresh before it uses the cached value.
 const TENANCY_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -80,8 +80,8 @@ impl Service {
             }
             match self.resolve(token, Consistency::Stale).await {
                 found @ (Ok(_) | Err(RequestError::PermissionDenied(_))) => found,
-                // The servers are up, so do not apply the down policy. Otherwise a client could gain that policy's permissions by
-                // flooding.
+                // The servers are up, so do not apply the down policy. Otherwise a client could gain its permissions by flooding the
+                // servers.
                 Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
                     let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
                     cached.map(|(caller, _)| caller).ok_or(error)
@@ -131,7 +131,7 @@ impl Service {
         }
         let mut learned = self.learned.0.lock();
         let CachedToken { caller, tenancy_checked, .. } = learned.get(token.expose())?;
-        // Only the rarer tokens outside the default tenancy use the ACL cache TTL.
+        // Tokens outside the default tenancy are rarer, so their tenancy is rechecked at the ACL cache TTL.
         let ttl = if caller.tenancy.is_default() { TENANCY_TTL } else { self.access.config().ttl };
         (tenancy_checked.elapsed() < ttl).then(|| caller.tenancy.clone())
     }

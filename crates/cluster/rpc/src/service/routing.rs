@@ -32,8 +32,8 @@ impl Service {
         self.call_server(to, None, request, deadline).await
     }
 
-    /// Calls a server of `datacenter` (`None` for the local one). The time until `deadline` is an idle timeout, which progress
-    /// resets.
+    /// Calls a server of `datacenter` (`None` for the local one). The time left until `deadline` is used as an idle timeout, so a call that
+    /// makes progress may take longer.
     pub(super) async fn call_server(
         &self,
         to: SocketAddr,
@@ -130,8 +130,8 @@ impl Service {
                         return Err(if e == RequestError::NotLeader { RequestError::NoLeader } else { e });
                     }
                 }
-                // This server is too old to decode the request, so try another. That would not help other new writes, which need every
-                // server to be upgraded.
+                // This server is too old to decode the request, so try another. Writes that need every server to be upgraded are not
+                // retried, because no other server could accept them.
                 Err(RequestError::Malformed(_))
                     if lacks_fallback && failures + 1 < self.servers.all().len() =>
                 {

@@ -29,8 +29,7 @@ impl Service {
         })
     }
 
-    /// Renews a session on the leader. Leadership is confirmed first, so that the next leader's TTL timer cannot predate this
-    /// renewal.
+    /// Renews a session on the leader. It confirms leadership first, because a newer leader's TTL timer would not see this renewal.
     pub(super) async fn renew_here(
         &self,
         server: &ServerSide,

@@ -245,7 +245,7 @@ struct ChunkSender<'a> {
     runtime: tokio::runtime::Handle,
 }
 
-/// Buffers output into chunks. Sending blocks with a timeout, because the writer keeps a version of the state in memory.
+/// Buffers output into chunks. Sending has a timeout, so that a stalled reader cannot keep an old version of the state in memory.
 struct ChunkWriter<'a> {
     sender: &'a ChunkSender<'a>,
     buffer: Vec<u8>,

@@ -41,13 +41,13 @@ impl From<Write> for Envelope {
 }
 
 impl Service {
-    /// Whether a write must wait until this server is ready, because clients treat an acknowledged write as a sign of readiness. The
-    /// server's own writes do not wait, since they perform the initialization.
+    /// Whether a write must wait for this server to finish starting. Clients take an acknowledged write as a sign of readiness. The
+    /// server's own writes do not wait, because they perform the initialization.
     fn is_starting(&self, server: &ServerSide, token: &SecretToken) -> bool {
         !server.readiness.is_ready() && token != self.access.own_token()
     }
 
-    /// Runs a write through all stages. Retries while it is known not to have been applied and a leader may still be elected.
+    /// Routes and submits a write. It retries only attempts known not to have been applied, and only while a leader may still be elected.
     pub(super) async fn submit_inner(
         &self,
         datacenter: Option<Str>,

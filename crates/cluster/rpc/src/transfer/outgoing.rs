@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// After this long without a fragment in flight, the flow control window is considered stale.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Bytes to deliver per queued message between progress reports, so that reports use at most a quarter of the bandwidth.
+/// Progress reports are spaced by this many delivered bytes per queued message, so that they use at most a quarter of the bandwidth.
 const BYTES_PER_REPORT: usize = 4 * HEADER;
 
 struct Message {
@@ -42,7 +42,7 @@ struct InFlight {
 pub(crate) struct Advanced {
     /// Messages with newly delivered fragments.
     pub delivered: Vec<u64>,
-    /// Messages queued behind others on a working link. Reported at most once per [`PROGRESS_INTERVAL`].
+    /// The IDs of messages that wait behind others while the link makes progress. Reported at most once per [`PROGRESS_INTERVAL`].
     pub queued: Vec<u64>,
 }
 

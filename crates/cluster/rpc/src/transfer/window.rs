@@ -1,5 +1,5 @@
-//! Delay-based flow control. The window grows while fragments see no queueing delay, and otherwise shrinks to the bytes that the link can
-//! deliver within the delay target.
+//! Delay-based flow control. The window grows while fragments see no queueing delay. Otherwise it shrinks to what the link can deliver
+//! within the delay target.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ const MIN: usize = 8 << 10;
 const INITIAL: usize = 16 << 10;
 /// Maximum window after an idle period, during which the link's capacity may have changed.
 const AFTER_PAUSE: usize = 64 << 10;
-/// The bandwidth, in bytes per second, for which the maximum window is sized (up to [`CEILING`]). A larger window would only lengthen the
-/// queue if the link suddenly slows down.
+/// The bandwidth, in bytes per second, that determines the maximum window, within the bounds of [`CEILING`]. A larger window would only
+/// lengthen the queue if the link suddenly slows down.
 const FULL_RATE: f64 = 125e6;
 const CEILING: (usize, usize) = (512 << 10, 4 << 20);
 const FRAGMENT_BYTES: (usize, usize) = (4 << 10, 64 << 10);
@@ -55,8 +55,8 @@ impl Window {
     }
 
     pub(super) fn update(&mut self, sample: &Sample) {
-        // Reset the base RTT at the minimum window. Any remaining delay comes from other traffic or a longer route, and backing off
-        // further would starve this connection.
+        // At the minimum window, take the measured RTT as the new base. Any remaining delay comes from other traffic or a longer route, and
+        // backing off further would starve this connection.
         self.base_rtt = if sample.window == MIN { sample.rtt } else { self.base_rtt.min(sample.rtt) };
         // Allow half an RTT of queueing delay, because doubling the window causes that much even before the link is saturated.
         let allowed = self.base_rtt + DELAY_TARGET.max(self.base_rtt / 2);

@@ -200,8 +200,8 @@ fn submit(store: &Store, caller: &Caller, mut command: Command) -> Option<Store>
     Some(after)
 }
 
-/// Returns the changed rows that the caller may not write. `node:write` also allows removing a node's rows, or moving them to another
-/// writable node.
+/// Returns the changed rows that the caller may not write. With `node:write`, the caller may also remove a node's rows, or move them to
+/// another writable node.
 fn violations(caller: &Caller, before: &BTreeMap<String, Row>, after: &BTreeMap<String, Row>) -> Vec<Row> {
     let writes_node =
         |row: &Row| caller.may(Resource::Node, Level::Write, &row.tenancy.node_scope(), &row.node);
@@ -299,7 +299,7 @@ fn a_batch_cannot_bootstrap_acls() {
     assert!(submit(&populated(), &caller(""), Command::Batch(vec![bootstrap])).is_none());
 }
 
-/// Nested batches are rejected on apply and transactions may fail, so ACL checks must not assume that either frees `db`'s ID.
+/// A nested batch or a transaction that removes `db` may fail on apply. It must not let a later command reuse `db`'s service ID.
 #[test]
 fn a_nested_batch_or_a_transaction_grants_nothing_to_later_commands() {
     let caller = caller("node \"a\" { policy = \"write\" }\nservice \"api\" { policy = \"write\" }");

@@ -96,7 +96,7 @@ fn check_name(field: &str, name: &str, dots: bool) -> Result<(), RequestError> {
     )))
 }
 
-/// The accessor of a node's token. It is derived from the node, so that repeated and concurrent requests share one token.
+/// Derives the accessor ID of a node's token from the node, so that repeated and concurrent requests get the same token.
 fn accessor(tenancy: &Tenancy, identity: &NodeIdentity) -> Str {
     let name = format!("auto_config/{}/{}/{}", identity.datacenter, tenancy.partition(), identity.node);
     let hash = digest(&SHA256, name.to_ascii_lowercase().as_bytes());

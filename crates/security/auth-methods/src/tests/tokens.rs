@@ -177,7 +177,7 @@ fn invalid_claims_get_consuls_messages() {
         (json!({"iss": "i", "aud": "b", "exp": "soon"}), no_key_error.clone()),
         (json!({"iss": "i", "aud": "b", "exp": 1e300}), Ok(())),
     ] {
-        // Without `nbf`, validity starts one leeway before `exp`, so a far-future `exp` alone would not be valid yet.
+        // Add `iat` to the far-future `exp`. Otherwise `nbf` is derived from `exp`, and the token is not valid yet.
         let claims = if claims["exp"] == json!(1e300) {
             json!({"iss": "i", "aud": "b", "iat": NOW, "exp": 1e300})
         } else {

@@ -97,7 +97,7 @@ pub fn iam(region: &str) -> Endpoint {
     Endpoint { url: format!("https://{iam_host}.{domain}/"), region: (*iam_region).to_owned() }
 }
 
-/// Whether `host` is an AWS endpoint of one of `services`. The domain alone proves nothing: it also has customers' S3 buckets.
+/// Whether `host` is an AWS endpoint of one of `services`. Checking the domain is not enough, because it also hosts customers' S3 buckets.
 pub fn is_service_host(host: &str, services: &[&str]) -> bool {
     let Some((_, rest)) = host.split_once('.').filter(|(service, _)| services.contains(service)) else {
         return false;

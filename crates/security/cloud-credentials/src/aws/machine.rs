@@ -130,8 +130,8 @@ impl<'a> Machine<'a> {
         Ok(self.ask("GET", &format!("{metadata}/placement/region"), token).await?.trim().to_owned())
     }
 
-    /// The URL of the instance metadata, and the header with an IMDSv2 token. Like the AWS SDKs, it falls back to IMDSv1: the
-    /// default hop limit keeps the token from reaching a container.
+    /// Returns the instance metadata URL and the header with an IMDSv2 token. Like the AWS SDKs, it falls back to IMDSv1 if no token
+    /// arrives, as happens in a container under the default hop limit.
     async fn metadata_session(&self) -> Result<(String, Vec<(&'static str, String)>), AwsError> {
         let is = |name, value| self.variable(name).eq_ignore_ascii_case(value);
         if is("AWS_EC2_METADATA_DISABLED", "true") {

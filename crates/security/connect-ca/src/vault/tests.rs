@@ -69,7 +69,7 @@ fn a_secret_is_never_shown_and_follows_no_new_destination() {
     assert!(!format!("{built_in:?}").contains("SECRET"));
 }
 
-/// Terraform compares the settings that it sent with those that it reads back.
+/// Settings must be returned exactly as sent, because Terraform plans a change for any difference.
 #[test]
 fn settings_come_back_as_they_were_sent() {
     let vault = json!({

@@ -9,7 +9,7 @@ use std::{collections::VecDeque, pin::pin, time::Duration};
 use tokio::time::Instant;
 use types::RequestError;
 
-/// Maximum number of chunks in flight, and so the number of chunks that another write may have to wait behind.
+/// Maximum number of chunks in flight. It bounds how many chunks an unrelated write may have to wait behind.
 const IN_FLIGHT_MAX: usize = 8;
 /// The window shrinks if its chunks would take longer than this, so that they do not time out on a slow link.
 const LATENCY_TARGET: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ pub(super) async fn submit<F: Future<Output = Result<(), RequestError>>>(
     loop {
         let limit = window.min(paced);
         for (at, data) in (accepted..).zip(&unacknowledged).take(limit).skip(in_flight.len()) {
-            // Hold back the shorter last chunk, because the connection would let it overtake the others.
+            // Send the shorter last chunk only after the others. The connection favours short messages, so it would overtake them.
             if !in_flight.is_empty() && data.len() < unacknowledged[0].len() {
                 break;
             }

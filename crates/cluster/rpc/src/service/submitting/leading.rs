@@ -17,7 +17,7 @@ impl Service {
         deadline: Instant,
     ) -> Result<(u64, CommandResponse), RequestError> {
         if self.access.config().enabled && !server.consensus.has_taken_over() {
-            // Wait until this leader can check tokens, which is faster than a retry. The check below reports any failure.
+            // Wait until this new leader has caught up and can check tokens, which is faster than a retry. `permitted` reports any failure.
             let _ = Box::pin(self.reach_read_point(server, deadline)).await;
         }
         if self.needs_primary(server, &write.token) {
@@ -32,8 +32,8 @@ impl Service {
         let (index, response) = propose(server, prepared).await?;
         let response = complete(caller.as_ref(), response)?;
         if restore::is_commit(&write.command) {
-            // Wait for reinitialization, since the snapshot may lack the management token, the CA or this node. A timeout does not
-            // fail the restore.
+            // After a restore, wait until the leader has recreated what the snapshot may lack: the management token, the CA and this node.
+            // A timeout does not fail the restore.
             let _ = Box::pin(timeout(self.config.hold, server.readiness.initialized_after(index))).await;
         }
         Ok((index, response))

@@ -1,4 +1,4 @@
-//! Every rewrite of a command between its writer and the log, in the order in which they apply.
+//! Defines every rewrite that a command undergoes on its way to the Raft log, in the order in which they apply.
 //!
 //! | Stage | Rewrite | Reason |
 //! |---|---|---|
@@ -72,7 +72,7 @@ pub(super) async fn before_routing(
     Ok(())
 }
 
-/// Applies a follower's rewrites. The leader may run an earlier release, which cannot translate a derived check-and-set index.
+/// On a follower, maps a gateway's or route's check-and-set index to the stored index. An older leader would not translate it.
 pub(super) fn before_forwarding(server: &ServerSide, command: &mut Command) {
     server.hub.load().use_stored_cas(command);
 }
@@ -136,7 +136,7 @@ pub(super) async fn for_log(
         command = Command::Stamped { stamp, command: Box::new(command) };
     }
 
-    // Do not enable virtual IPs for a write that will be rejected for its format, because a rejected write must change nothing.
+    // Enable gateway virtual IPs only if every server supports the write itself, because a rejected write must change nothing.
     let enables_vips = command.writes_terminating_gateway()
         && is_understood(Command::EnableGatewayVips.format().max(command.format()));
     let prerequisite = enables_vips.then(|| Box::new(Command::EnableGatewayVips));
