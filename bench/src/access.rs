@@ -113,7 +113,7 @@ fn prepare_agent(program: &Path, acls_enabled: bool, read: Read) -> Result<Agent
     Ok(agent)
 }
 
-/// Measures responses per second with ACLs, also as a percentage of the rate without ACLs.
+/// Measures responses per second with ACLs enabled. Also reports that rate as a percentage of the rate without ACLs.
 pub fn share(program: &Path, o: &Options, read: Read) -> Result<Vec<Figure>> {
     let agents = [prepare_agent(program, false, read)?, prepare_agent(program, true, read)?];
     let load = |agent: &Agent, length| match read {
@@ -155,7 +155,7 @@ pub fn tokens(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     Ok(vec![less("KiB per token", grown * 1024.0 / TOKENS as f64), more("tokens made per s", rate)])
 }
 
-/// Measures the time from the acknowledgement of a policy change until every server denies the policy's token.
+/// Measures the time from the acknowledgement of a policy change until every server denies a token that has the policy.
 pub fn change(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     let agents = servers(program, 3, true)?;
     create_tokens(&agents[0], 1)?;

@@ -18,11 +18,11 @@ use std::{
 };
 
 const BATCH: u64 = 50;
-/// The step between the keys of consecutive writes. It is prime, so the writes spread over all keys.
+/// The distance between the key numbers of consecutive writes. It is prime, so the writes spread over all keys.
 pub const STRIDE: u64 = 7919;
 
-/// Measures writes to one of `keys` keys, each until the watcher receives it. The watcher falls back to a blocking query if the program
-/// lacks change queries.
+/// Writes to one of `keys` keys at a time, and measures the latency until a watcher of the prefix sees each write. The watcher uses change
+/// queries, or blocking queries if `program` lacks them.
 pub fn run(program: &Path, options: &Options, keys: u64) -> Result<Vec<Figure>> {
     let agents = servers(program, 1, 1)?;
     let (address, value) = (agents[0].http, STANDARD.encode([b'v'; 36]));
@@ -53,7 +53,7 @@ pub fn run(program: &Path, options: &Options, keys: u64) -> Result<Vec<Figure>> 
     Ok(figures(&load::measured(latencies, bytes, begin.elapsed()), cpu_of(&agents)? - before))
 }
 
-/// Returns the standard load figures, plus the size of the watcher's responses.
+/// Returns the usual load test results, plus the size of the watcher's responses.
 pub fn figures(measured: &Measured, cpu: Duration) -> Vec<Figure> {
     let mut figures = load::figures(measured, cpu);
     figures.push(less("body bytes per change", measured.bytes_per_s / measured.rate));

@@ -1,7 +1,7 @@
-//! Counts per operation, which are far more reproducible than timings: system calls, context switches, instructions and allocations.
+//! Counts system calls, context switches, instructions and allocations per operation. These are far more reproducible than timings.
 //!
-//! Counting slows an agent, so each count gets a separate pass after the timed one. An unavailable count is NaN, and the reason is
-//! printed once.
+//! Counting slows an agent, so each counter gets its own run of the load after the timed run. An unavailable count is NaN, and the reason
+//! is printed once.
 
 mod callgrind;
 mod perf;
@@ -19,7 +19,7 @@ use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
 /// Duration of a counting pass.
 const PASS: Duration = Duration::from_millis(500);
-/// Duration of a counting pass under callgrind, where a shorter pass would mostly count connection setup.
+/// How long the load runs under callgrind. A shorter run would mostly count connection setup.
 const SLOW_PASS: Duration = Duration::from_secs(8);
 
 /// The name of the figure that callgrind measures.
@@ -36,7 +36,7 @@ const EVENTS: [(&str, &str); 3] = [
 /// The functions behind Praetor's global allocator.
 const ALLOCATOR: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
 
-/// Measures counts per operation, summed over `agents`. `pass` runs the load for about the given time and returns its operation count.
+/// Measures the counters per operation, summed over `agents`. `pass` runs the load for about the given time, returning the operations done.
 pub fn per_operation(agents: &[Agent], mut pass: impl FnMut(Duration) -> Result<u64>) -> Result<Vec<Figure>> {
     let pids: Vec<u32> = agents.iter().map(Agent::pid).collect();
     if pids.iter().all(|pid| callgrind::runs(*pid)) {
@@ -70,9 +70,9 @@ fn figure(name: &'static str, value: Result<f64>) -> Figure {
     less(name, value)
 }
 
-/// Counts allocations per operation. An outer error is a workload failure; an inner error is a counting failure.
+/// Counts allocations per operation. The outer error is a workload failure, and the inner error a failure to count.
 ///
-/// Go's runtime has an allocation counter. For Praetor, breakpoints count allocator calls, so the binary only needs symbols.
+/// For Consul, it reads the Go runtime's counter. For Praetor, it counts allocator calls with breakpoints, which needs only symbols.
 fn allocations(agents: &[Agent], pass: &mut impl FnMut(Duration) -> Result<u64>) -> Result<Result<f64>> {
     let go = || agents.iter().map(go_allocations).sum::<Result<f64>>();
     if let Ok(before) = go() {

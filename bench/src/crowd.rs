@@ -1,4 +1,4 @@
-//! Target T15: gossip convergence of 63 agents, and failure detection when five at a time are killed and restarted.
+//! Benchmark T15: gossip convergence of 63 agents, and failure detection when five at a time are killed and restarted.
 
 use crate::{
     cluster::{Agent, Plan},
@@ -19,7 +19,7 @@ use std::{
 const SERVERS: usize = 3;
 const AGENTS: usize = 63;
 const KILLED: usize = 5;
-/// Number of kill rounds for Praetor, unless `BENCH_KILLS` is set. Consul takes several times as long per round.
+/// Number of kill rounds for Praetor, unless `BENCH_KILLS` is set. Consul has its own count, because its rounds take much longer.
 const KILLS: usize = 10;
 const CONSUL_KILLS: usize = 2;
 const LIMIT: Duration = Duration::from_secs(120);
@@ -111,7 +111,7 @@ fn all_see<'a>(agents: impl Iterator<Item = &'a Agent>, status: u64, count: usiz
     Ok(())
 }
 
-/// The logs of all agents. Unlike polling, they reveal every live member that was declared failed, however briefly.
+/// The logs of all agents. They reveal every live member that was declared failed, even too briefly for polling to notice.
 struct Logs {
     dir: tempfile::TempDir,
     /// How many bytes of each file have been checked.

@@ -21,7 +21,7 @@ pub fn memory_file() -> Result<File> {
     Ok(memfd_create("bench", MemfdFlags::CLOEXEC)?.into())
 }
 
-/// Waits until the disk is idle. A virtual disk stalls for seconds after the gigabytes of an earlier run are deleted.
+/// Waits until the disk is idle. Deleting an earlier run's gigabytes of data can stall a virtual disk for seconds.
 pub fn wait_idle() -> Result<()> {
     let file = tempfile::tempfile()?;
     rustix::fs::syncfs(&file)?;
@@ -38,8 +38,8 @@ pub fn wait_idle() -> Result<()> {
     Ok(())
 }
 
-/// Median microseconds of a small write and its `fdatasync`, on the disk of the agents' data. The file's blocks exist already, so no
-/// metadata changes.
+/// Returns the median latency of a small write and its `fdatasync` on the agents' disk, in microseconds. The file's blocks are already
+/// allocated, so no metadata is written.
 pub fn fdatasync_us() -> Result<f64> {
     let mut file = tempfile::tempfile()?;
     file.write_all(&vec![0; SYNCS * RECORD.len()])?;

@@ -86,7 +86,7 @@ fn measure(options: &Options, dir: &Path) -> Result<()> {
     faults::restart_servers(&mut fleet, &baseline)?;
     usage::peak(&fleet)?;
     fleet.phase("verified");
-    // Any of these events would have aborted the run, so their counts are zero.
+    // Report these counts as zero, because any such event would have aborted the run.
     fleet.row("healthy nodes declared dead; registrations lost; second elections", "0; 0; 0");
     Ok(())
 }

@@ -243,7 +243,7 @@ fn dial(to: SocketAddr, hello: &[u8], mode: u8) -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// Measures the throughput of several streams, per second and per second of gateway CPU time.
+/// Measures the combined throughput of several streams, both per wall-clock second and per second of gateway CPU time.
 fn throughput(
     to: SocketAddr,
     hello: &[u8],

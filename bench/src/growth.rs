@@ -1,4 +1,4 @@
-//! `bench growth`: CPU time and memory of a server for N and for 10 N items. Fails if either grows more than 15 times.
+//! `bench growth`: compares a server's CPU time and memory for N items and for 10 × N. Fails if either grows more than 15-fold.
 //!
 //! Each measurement uses a new server, and counts what the workload adds to its CPU time and peak memory.
 

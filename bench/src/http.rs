@@ -25,7 +25,7 @@ pub enum Parsed {
     Partial,
     /// A complete response: its status, and the start and end offsets of its body.
     Complete(u16, usize, usize),
-    /// Not HTTP, or a form that agents never send for these requests.
+    /// The response is not HTTP, or uses a form that agents never send for these requests.
     Bad,
 }
 

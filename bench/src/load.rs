@@ -45,7 +45,7 @@ struct Conn {
 }
 
 impl Measured {
-    /// The ratio of the responses in the slowest full second to those in the median second.
+    /// Returns the throughput of the slowest full second as a fraction of the median second's throughput.
     pub fn slowest_second(&self) -> f64 {
         let mut sorted = self.per_second.clone();
         sorted.sort_unstable();
@@ -205,6 +205,6 @@ fn drive(
 
 fn send(c: &mut Conn, request: &[u8]) -> Result<()> {
     c.sent = Instant::now();
-    // A blocking write is fine: with one request in flight, only a large request can block, and only on its own server.
+    // A blocking write is fine. With one request in flight per connection, only a large request can block, and only until its server reads.
     c.stream.write_all(request).context("send")
 }

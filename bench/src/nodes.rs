@@ -1,6 +1,6 @@
-//! One server under the load of a large datacenter: this process stands in for every client agent, over the agents' RPC protocol.
+//! Loads one server as a large datacenter would. This process simulates every client agent over the RPC protocol.
 //!
-//! Gossip and Raft replication are not part of it.
+//! Gossip and Raft replication are not measured.
 
 mod client;
 mod server;

@@ -1,4 +1,4 @@
-//! The latency of well-behaved clients while another floods the server and ignores 429, with and without a rate limit.
+//! Measures the latency of well-behaved clients, with and without a rate limit, while another client floods the server and ignores 429.
 
 use crate::{
     access::{create_tokens, manage, secret, servers, with},

@@ -16,7 +16,7 @@ pub struct Options {
     pub consul: Option<PathBuf>,
     /// An etcd to compare KV with.
     pub etcd: Option<PathBuf>,
-    /// The targets to run, by full ID or its first word. Empty selects all.
+    /// The benchmarks to run, each selected by its full ID or the ID's first word. Empty selects all.
     pub only: Vec<String>,
     /// Length of each measurement, seconds.
     pub seconds: u64,
@@ -25,7 +25,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether two builds are interleaved. Interleaving lowers their rates, which would distort ratios to programs that run alone.
+    /// Whether two Praetor builds take turns within one run. This lowers their rates, so it is off when comparing with Consul or etcd.
     pub fn is_interleaved(&self) -> bool {
         self.baseline.is_some() && self.consul.is_none() && self.etcd.is_none()
     }

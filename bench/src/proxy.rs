@@ -1,7 +1,7 @@
-//! `bench proxy`: compares traffic through two built-in sidecars over mutual TLS with Envoy and HAProxy.
+//! `bench proxy`: compares the built-in proxy with Envoy and HAProxy, each as a pair of sidecars with mutual TLS.
 //!
-//! All proxies are pinned to core 0, clients and the backend to core 1. One agent configures the built-in proxies and Envoy.
-//! The rows are `tcp`, `memory` and those of [`requests::ROWS`]; `--only` selects those that begin with one of its values.
+//! All proxies are pinned to core 0, clients and the backend to core 1. One agent configures the built-in proxies and Envoy. The benchmarks
+//! are `tcp`, `memory` and those in [`requests::ROWS`]. `--only` selects them by name prefix.
 
 mod load;
 mod requests;

@@ -1,4 +1,4 @@
-//! Runs a target for each program in turn and prints the medians with their range.
+//! Runs a benchmark against each binary in turn, and prints the median and range of each measurement.
 
 use crate::{
     counts::{INSTRUCTIONS, Wrapper},
@@ -24,7 +24,7 @@ enum Program {
     Etcd,
 }
 
-/// The figures of each round of one program. A failed round has none.
+/// One binary's measurements, grouped by benchmark run. A failed run has no measurements.
 #[derive(Default)]
 struct Rounds(Vec<Vec<Figure>>);
 
@@ -51,7 +51,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// Formats a figure's median and range: `–` if the program has no such figure, `n/a` if it could not be measured.
+    /// Formats a measurement's median and range. Returns `–` if it does not apply to this binary, and `n/a` if it could not be taken.
     fn summary(&self, name: &str) -> String {
         match spread(self.values(name).flatten()) {
             None => if self.values(name).flatten().next().is_some() { "n/a" } else { "–" }.into(),
@@ -67,7 +67,7 @@ impl Rounds {
         self.0.iter().map(move |round| Some(round.iter().find(|figure| figure.name == name)?.value))
     }
 
-    /// Formats the median and range of the per-round ratios between two programs.
+    /// Formats the median and range of the ratio between two binaries' measurements, paired by benchmark run.
     fn paired_ratio(&self, other: &Self, figure: &Figure) -> String {
         let pairs = self.values(figure.name).zip(other.values(figure.name));
         spread(pairs.filter_map(|(own, other)| ratio(figure, own?, other?)))
@@ -95,7 +95,7 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
     let mut order = [Program::Praetor, Program::Consul, Program::Etcd];
     let mut rng = SmallRng::seed_from_u64(1);
     for round in 0..options.rounds {
-        // Shuffle, because each program starts while the disk is busy with its predecessor's data, so a fixed order is biased.
+        // Shuffle the order to avoid bias, because each binary starts while the disk is still busy with the previous one's data.
         order.shuffle(&mut rng);
         for next in order {
             match (

@@ -96,7 +96,7 @@ pub fn txn(program: &Path, o: &Options, n: u32, verb: &str) -> Result<Vec<Figure
     Ok(out)
 }
 
-/// Target T13: fills a three-server cluster with 256-byte keys and 1 KiB values.
+/// Benchmark T13: fills a three-server cluster with 256-byte keys and 1 KiB values.
 pub fn fill(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     const KEYS: u64 = 300_000;
     const RAW: u64 = 256 + 1024;
@@ -168,7 +168,7 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
     let brief = Shape { length: Duration::from_secs(3), ..shape };
     let quiet = turns::timed(vec![agent.pid()], || load::shaped(agent.http, brief, small, || true))?;
 
-    // Returns the response size, the results of the concurrent load, and the peak memory.
+    // Runs a snapshot transfer under load. Returns the response size, the load's results and the peak memory.
     let under_load = |transfer: &mut (dyn FnMut() -> Result<u64> + Send)| {
         turns::timed(vec![agent.pid()], || {
             thread::scope(|scope| {

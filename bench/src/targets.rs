@@ -366,7 +366,7 @@ pub const ALL: &[Target] = &[
     },
 ];
 
-/// Runs `load` once for timing, and again for the per-operation counts. Returns the timed run and all figures.
+/// Runs `load` once for timing, and again for the per-operation counters. Returns the timed run and all measurements.
 pub fn measure(
     agents: &[Agent],
     o: &Options,
@@ -378,7 +378,7 @@ pub fn measure(
     Ok((m, out))
 }
 
-/// Runs `load`, interleaved with the compared build's load, if any (see [`turns`]). Also returns the agents' CPU time.
+/// Runs `load`, and also returns the agents' CPU time. When two builds are compared, their loads take turns (see [`turns`]).
 pub fn timed<T>(agents: &[Agent], load: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> {
     turns::timed(agents.iter().map(Agent::pid).collect(), || {
         let before = cpu_of(agents)?;

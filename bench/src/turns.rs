@@ -1,6 +1,7 @@
-//! Interleaves the timed loads of two builds, so that a change in the machine's speed affects both alike.
+//! Makes the benchmarks of two builds take turns, so that a change in the machine's speed affects both alike.
 //!
-//! Each scenario has a thread, and one thread runs at a time. A scenario that never calls [`timed`] runs without interruption.
+//! Each build's benchmark ("scenario") has a thread, and one thread runs at a time. A scenario that never calls [`timed`] runs without
+//! interruption.
 
 use crate::cpu;
 use anyhow::{Result, anyhow};
@@ -59,8 +60,8 @@ fn pass() -> Result<Option<Phase>> {
     })
 }
 
-/// Pauses or resumes the servers. A single server is suspended, so that its background work is charged to its own turns. Suspending a
-/// cluster would trigger elections, so a cluster is moved to the load generator's core instead.
+/// Pauses or resumes the servers, so that their background work does not run in the other build's turn. A single server is suspended. A
+/// cluster is moved to the load generator's core instead, because suspending it would trigger elections.
 fn set_paused(is_paused: bool) -> Result<()> {
     SERVERS.with_borrow(|servers| match servers[..] {
         [only] => cpu::signal(only, if is_paused { Signal::STOP } else { Signal::CONT }),
@@ -68,8 +69,8 @@ fn set_paused(is_paused: bool) -> Result<()> {
     })
 }
 
-/// Waits for the other scenario's setup, interleaves the loads of both, and waits until both finish. The `servers` processes are
-/// paused during the other scenario's turns.
+/// Runs `work` in turns with the other scenario's timed load. It starts once both are set up, and returns once both are done. The processes
+/// in `servers` are paused during the other scenario's turns.
 pub fn timed<T>(servers: Vec<u32>, work: impl FnOnce() -> Result<T>) -> Result<T> {
     SERVERS.set(servers);
     if pass()?.is_some() {
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    /// Runs two scenarios and traces their setups (upper case), turns and teardowns (dots). Zero turns means no timed load.
+    /// Runs scenarios `a` and `b`, and returns a trace: upper case for a setup, lower case for a turn, and a dot for a teardown.
     fn order(first_turns: usize, second_turns: usize) -> String {
         let order = Mutex::new(String::new());
         let note = |name| order.lock().unwrap().push(name);

@@ -19,11 +19,11 @@ use std::{
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Measures waking the watchers of a key or of a service's health.
+/// Measures how fast the watchers of a key or of a service's health are woken.
 ///
-/// For the first change, watchers only read the response. For later changes, they also send their next query immediately, as real clients
-/// do. One response plus the next query counts as an operation. A single change is too brief to compare two builds, so the rate is measured
-/// over consecutive changes.
+/// After the first change, watchers only read the response. After later changes, they also send their next query at once, as real clients
+/// do. A response and the next query count as one operation. The rate is measured over consecutive changes, because a single change is too
+/// brief to compare two builds.
 pub fn woken(program: &Path, options: &Options, watchers: usize, service: bool) -> Result<Vec<Figure>> {
     let agents = servers(program, 1, 1)?;
     let agent = &agents[0];

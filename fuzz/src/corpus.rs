@@ -29,7 +29,7 @@ fn inputs(path: &Path) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn no_input_of_the_corpus_finds_a_fault() {
-    // Set by a panic hook. A hook is needed because servers catch panics in their tasks and handlers.
+    // Detect panics with a hook, because servers catch the panics of their tasks and handlers.
     static PANICKED: AtomicBool = AtomicBool::new(false);
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

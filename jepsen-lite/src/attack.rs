@@ -1,4 +1,4 @@
-//! The lifecycle of one attack: probing the host, setting up the servers and the network, and teardown.
+//! Runs one fault injection test ("attack"): probes the host, sets up the servers and the network, and tears them down.
 
 use crate::{
     cluster::{Cluster, Setup, try_disk, try_net, try_preload},
@@ -104,7 +104,7 @@ pub(crate) fn with_cluster<T: Send>(
 ) -> Result<T> {
     std::fs::create_dir_all(&setup.dir)?;
     let cluster = Cluster::new(setup, settings)?;
-    // A thread must enter the clients' namespace to reach the servers. This thread lives as long as the cluster.
+    // Run in a separate thread, which enters the clients' network namespace to reach the servers and lives as long as the cluster.
     let done = std::thread::scope(|scope| {
         let work = || {
             if let Some(net) = &cluster.net {

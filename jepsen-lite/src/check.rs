@@ -25,8 +25,8 @@ pub trait Model {
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
     /// Whether `op` never changes the state. Removing such an operation keeps a linearizable history linearizable.
     fn is_read(&self, op: &Self::Op) -> bool;
-    /// Returns the values ("subjects") that `op` involves, or nothing if the model does not support projection. A linearization of a
-    /// history must also be valid for its projection by [`Model::about`].
+    /// Returns the values ("subjects") that `op` involves, or nothing if the model does not support projection. Projecting a linearizable
+    /// history onto some of its subjects with [`Model::about`] must leave it linearizable.
     fn subjects(&self, _op: &Self::Op) -> Vec<u64> {
         Vec::new()
     }
@@ -76,8 +76,8 @@ struct Taken<S> {
 
 /// Searches for a linearization. `calls` must belong to one key, be sorted by start time, and exclude definite failures.
 ///
-/// Most violations involve only two values and are found quickly in projections. The full search then finds the rest, or proves the
-/// history linearizable.
+/// Most violations involve only two values, so small projections of the history are searched first. The full search then finds any other
+/// violation, or proves the history linearizable.
 pub fn check<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Verdict {
     if wrong_pair(model, calls).is_some() { Verdict::Not } else { search(model, calls, LIMIT) }
 }
@@ -171,8 +171,8 @@ pub struct Failure<O> {
     pub of: usize,
 }
 
-/// Shrinks a non-linearizable history: projects it onto two subjects if possible, cuts it to the shortest failing prefix, and drops
-/// irrelevant reads. Each step only relaxes constraints, so the result is a violation on its own.
+/// Shrinks a non-linearizable history. It projects the history onto two values if possible, cuts it to the shortest failing prefix, and
+/// drops irrelevant reads. No step adds a constraint, so the result still proves the violation.
 pub fn shrink<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Failure<M::Op> {
     let of = calls.len();
     let mut best = match wrong_pair(model, calls) {

@@ -30,7 +30,7 @@ const SUCCESS: u8 = 0;
 const FAILURE: u8 = 1;
 const NOT_TRIED: u8 = 2;
 
-/// Returns the exit code. A deliberate bug counts as detected only by a violation, not by another failure.
+/// Returns the exit code. A deliberate bug counts as detected only if the run found a violation, not if it failed in another way.
 pub fn code(goal: Goal, conclusions: &[Conclusion]) -> u8 {
     let any = |kinds: &[Conclusion]| conclusions.iter().any(|c| kinds.contains(c));
     let skipped = |kinds: &[Conclusion]| conclusions.iter().all(|c| *c == Conclusion::Skipped) || any(kinds);

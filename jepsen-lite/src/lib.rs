@@ -1,10 +1,10 @@
 //! Injects faults into real servers, records the clients' history and checks it.
 //!
-//! The pure modules are `history`, `check` (linearizability), `ops` (models), `rules` (other guarantees) and `exit` (exit codes). The
-//! rest do I/O: `net` creates namespaces and a switch, `cluster` runs servers, `nemesis` injects and heals faults, `workload` has the
-//! clients, `upgrade` replaces binaries, `peering` runs two peered clusters, `soak` looks for resource growth, and `scenario` has
-//! scripted tests with client agents and a second cluster.
-//! The harness kills only processes that it started, by PID, and leaves no namespace or mount behind.
+//! The pure modules are `history`, `check` (linearizability), `ops` (models), `rules` (other guarantees) and `exit` (exit codes).
+//!
+//! The rest do I/O. `net` creates namespaces and a switch, `cluster` runs servers, `nemesis` injects and heals faults, and `workload` has
+//! the clients. `upgrade`, `peering` and `soak` test rolling upgrades, peered clusters and resource growth, and `scenario` has scripted
+//! tests. The harness kills only processes that it started, by PID, and leaves no namespace or mount behind.
 #![allow(clippy::disallowed_methods, reason = "real processes run in real time")]
 
 pub mod attack;

@@ -27,7 +27,7 @@ use std::{
 /// Set by Ctrl-C and SIGTERM.
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// How long a scenario observes each condition that must keep holding, when it runs against a deliberate bug.
+/// How long a scenario watches for each possible violation when it runs against a deliberate bug.
 const OBSERVE: Duration = Duration::from_secs(10);
 
 /// Injects faults into real servers and checks the clients' history.

@@ -28,7 +28,7 @@ pub enum Op {
         index: u64,
         /// The consistency mode.
         mode: Mode,
-        /// The process epoch of the responding server; `None` if it stopped or started during the call.
+        /// Identifies which run of the server process responded. `None` if the server stopped or started during the call.
         epoch: Option<u32>,
     },
     /// Read a value and its copy in one transaction.
@@ -198,8 +198,8 @@ impl Model for Register {
         }
     }
 
-    /// The projection is sound because each value is written once, so a read of a kept value still directly follows its write. A CAS whose
-    /// old value is dropped becomes a plain write. Absence is treated as a value, except that several calls may write it.
+    /// Keeps the operations on the values in `kept`. This is sound because each value is written once, so a kept read still directly
+    /// follows its write. A CAS whose old value is dropped becomes a plain write. Absence counts as a value that several calls may write.
     fn about(&self, op: &Op, kept: &BTreeSet<u64>) -> Option<Op> {
         let keeps = |value: Option<u64>| kept.contains(&subject(value));
         match op {

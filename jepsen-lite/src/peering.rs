@@ -242,7 +242,7 @@ fn rounds(
         if stop() || (round >= FAULTS.len() && Instant::now() > end) {
             break;
         }
-        // Write first, so that the fault hits a busy stream. Writes end before healing, so that no later update masks a lost update.
+        // Start writing first, so that the fault hits a busy stream. Stop before healing, so that no later update masks a lost one.
         write(&sides, Duration::from_millis(500), &mut rng)?;
         inject(fault, net, &sides)?;
         let writes = write(&sides, Duration::from_secs(4), &mut rng)?;

@@ -60,12 +60,12 @@ pub fn versions(calls: &[Call<Op>]) -> Option<Finding> {
     None
 }
 
-/// Returns the scope within which a read must be monotonic: one process epoch of a server, or the whole cluster for a linearizable
-/// read. `None` if unknown.
+/// Returns the scope within which a read must be monotonic. That is the whole cluster for a linearizable read, and otherwise one run of one
+/// server process. `None` if unknown.
 fn monotonic_scope(call: &Call<Op>) -> Option<(Option<usize>, u32)> {
     let (linear, epoch) = match &call.op {
         Op::Read { mode, epoch, .. } => (*mode == Mode::Linear, *epoch),
-        // A blocking query returns when its own server sees a change, without consulting the others.
+        // A blocking query is not linearizable, because it returns as soon as its own server sees a change.
         Op::List { after, epoch, .. } => (*after == 0, *epoch),
         _ => return None,
     };
@@ -184,8 +184,8 @@ pub fn set(calls: &[Call<Op>]) -> Option<Finding> {
     None
 }
 
-/// Checks that a lock is not acquired for `delay` µs after its holder's session is destroyed. Assumes that sessions never release.
-/// `calls` must belong to one key.
+/// Checks that a lock is not acquired for `delay` µs after its holder's session is destroyed. `calls` must belong to one key, and must not
+/// include releases.
 pub fn lock_delay(calls: &[Call<Op>], delay: u64) -> Option<Finding> {
     let acquired = |c: &&Call<Op>| matches!(c.op, Op::Acquire { done: true, .. });
     for destroyed in ok(calls) {

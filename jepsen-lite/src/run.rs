@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Clients per server. A federation has as many clients in total as a single datacenter would.
+/// Workload clients per server. Two federated datacenters share the total that one datacenter would get.
 const CLIENTS: usize = 2;
 /// The timeout of the final reads: a base, plus an allowance per key.
 const LAST_READS: Duration = Duration::from_secs(30);

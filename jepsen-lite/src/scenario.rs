@@ -58,7 +58,7 @@ impl Scenario {
         }
     }
 
-    /// Runs the scenario in network namespaces, with its own agent counts. `observe` is how long each condition must keep holding.
+    /// Runs the scenario in network namespaces, with the number of agents that it needs. `observe` is how long to watch for each violation.
     ///
     /// # Errors
     /// The scenario could not be set up. This is not a violation.

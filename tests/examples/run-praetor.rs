@@ -1,4 +1,4 @@
-//! Runs the `praetor` binary of the test build, for the alias `cargo praetor`. `cargo run` would build the dependencies again,
+//! Implements the alias `cargo praetor`, which runs the `praetor` binary of the test build. `cargo run` would rebuild the dependencies,
 //! because only tests and examples get the features of dev-dependencies.
 
 use std::{os::unix::process::CommandExt as _, process::Command};

@@ -1,4 +1,4 @@
-//! Passes the target triple to the crate, which looks for it in the path of cargo's output.
+//! Exports the target triple as `TARGET`, so that the harness can recognize it in the path of cargo's output directory.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

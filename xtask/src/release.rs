@@ -1,6 +1,6 @@
 //! Keeps the version the same in the crates, the chart, the manual and the changelog.
 //!
-//! The image tag derives from the version. If two releases had the same version, `helm upgrade` would replace no pod.
+//! Each release needs its own version, because the image tag derives from it. Otherwise `helm upgrade` would replace no pod.
 
 use anyhow::{Result, ensure};
 use std::{fs, path::Path};

@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-/// Core crates (no tokio, sockets, clock, OS randomness or environment), each with its allowed workspace dependencies besides `poll`.
+/// Pure crates, which use no tokio, sockets, clock, OS randomness or environment. Each may depend on `poll` and the listed crates.
 const PURE: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("faults", &[]),
@@ -45,7 +45,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("consul-snapshot", &["types", "acl", "api", "catalog", "connect-ca", "entries"]),
 ];
 
-/// Shell crates, each with its allowed workspace dependencies besides `platform` and `poll`.
+/// Crates that may do I/O. Each may depend on `platform`, `poll` and the listed workspace crates.
 const SHELLS: &[(&str, &[&str])] = &[
     ("platform", &[]),
     ("runtime", &[]),
@@ -298,7 +298,7 @@ fn base_stands_alone(deps: &Dependencies, base: &BTreeSet<String>) -> Vec<String
     leaving.map(|(name, d)| format!("{name} is in {BASE} and must not depend on {d}, which is not")).collect()
 }
 
-/// Compares the diagram of layers with the dependencies of the crates in it.
+/// Checks the workspace's dependencies against the layer diagram in `ARCHITECTURE.md`. No crate may depend on a higher layer.
 fn layers(page: &str, deps: &Dependencies) -> Vec<String> {
     let mut depths = BTreeMap::new();
     for (depth, layer) in page.split('├').enumerate() {
@@ -365,7 +365,7 @@ fn direction(deps: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     problems
 }
 
-/// Reports agent crates that log but have no logger name. They would be treated as libraries, whose INFO messages are hidden.
+/// Reports agent crates that log but have no logger name. Such a crate is treated as a third-party library, whose INFO messages are hidden.
 fn log_names(root: &Path, deps: &BTreeMap<String, BTreeSet<String>>) -> Result<Vec<String>> {
     const FILE: &str = "crates/base/telemetry/src/logs/names.rs";
     let names = std::fs::read_to_string(root.join(FILE)).context(FILE)?;

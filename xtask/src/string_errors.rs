@@ -13,7 +13,7 @@ use syn::{
     visit::{self, Visit},
 };
 
-/// The number of public functions with a `String` error in the workspace. It may only decrease.
+/// The allowed number of public functions with a `String` error in the workspace. Never raise it.
 const FUNCTIONS_MAX: usize = 11;
 
 /// Checks the crates of the workspace.

@@ -57,7 +57,7 @@ impl Drop for Stat {
     }
 }
 
-/// Parses the count of exactly `event`. Unprivileged perf renames an event and counts only user mode, so that count is ignored.
+/// Parses the count of exactly `event`. Without privileges, perf counts only user mode under another event name, which does not match.
 fn count(output: &str, event: &str) -> Option<f64> {
     output.lines().find_map(|line| match line.split(';').collect::<Vec<_>>()[..] {
         [count, _unit, name, ..] if name == event => count.parse().ok(),

@@ -44,7 +44,7 @@ impl Catalog {
         for row in rows {
             let node = node_of(row)?;
             if !node.is_client() {
-                // Skip servers: autopilot deregisters a killed server, and false failures of live servers show in the logs.
+                // Skip servers, because autopilot deregisters a killed one. The logs show if a live server is declared failed.
                 continue;
             }
             let what = match row["CheckID"].as_str() {

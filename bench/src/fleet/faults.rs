@@ -10,8 +10,8 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// How long after being killed a server may be declared dead, even if it has restarted. This is one probe plus the maximum suspicion
-/// timeout for 10,000 members.
+/// How long after being killed a server may still be declared dead, even if it has restarted. This is one gossip probe plus the maximum
+/// suspicion timeout for 10,000 members.
 const FAILURE_DETECTION_MAX: Duration = Duration::from_secs(17);
 /// How long the fleet is watched after the last recovery.
 const FINAL_OBSERVATION: Duration = Duration::from_secs(15);

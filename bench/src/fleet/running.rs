@@ -20,13 +20,13 @@ use std::{
 
 /// The scheduling priority of clients. Servers keep the default.
 pub const CLIENT_NICE: i32 = 19;
-/// The nice value of a starting client. At `CLIENT_NICE`, it would be declared dead before it had read the member list.
+/// The nice value of a starting client. At the usual `CLIENT_NICE`, it would start so slowly that gossip declared it dead.
 const STARTING_NICE: &str = "10";
 /// The log polling interval, which is also the resolution of most measured times.
 const POLL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A condition that [`Fleet::wait`] times. Its error describes what is still missing.
+/// A named condition that [`Fleet::wait`] waits for. Until it is met, the check returns an error that says what is missing.
 pub type Goal<'a> = (&'a str, &'a mut dyn FnMut(&Events) -> Result<()>);
 
 /// The agents and gateways, which are killed when the sandbox exits.

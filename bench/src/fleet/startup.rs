@@ -49,7 +49,7 @@ fn create_tokens(clients: &[Node]) -> Result<()> {
 
 /// Starts the remaining clients in waves of `size`, waiting for convergence after each wave. Returns the final catalog.
 ///
-/// Concurrent joins share gossip packets, so a wave costs the other agents far less than the same number of sequential joins.
+/// Waves load the other agents far less than sequential joins would, because concurrent joins share gossip packets.
 pub fn clients(fleet: &mut Fleet, size: usize) -> Result<Catalog> {
     let (leader, elections, clients) = (api::leader()?, fleet.events.elections, fleet.clients.clone());
     let (began, mut last, mut started) = (Instant::now(), Instant::now(), 0);

@@ -120,7 +120,7 @@ pub enum Chore {
     CheckOutput,
 }
 
-/// Counts the blocking queries that have seen the current change. Each change carries the number of its round.
+/// Counts the blocking queries that have seen the latest change. Changes are numbered, and each number is called a round.
 #[derive(Default)]
 pub struct Progress {
     round: AtomicU64,
@@ -169,7 +169,7 @@ impl Client {
     /// Registers the node and its services, like an agent's first anti-entropy sync.
     pub async fn register(&self) -> Result<()> {
         self.perform(Chore::Compare).await?;
-        // A substitute for `serfHealth`: the leader would remove a node that has that check but is not a gossip member.
+        // Register a stand-in for `serfHealth`. With the real check ID, the leader would remove this node for not being a gossip member.
         let alive = HealthCheck {
             node: node_name(self.index).as_str().into(),
             check_id: "agent".into(),
@@ -193,7 +193,7 @@ impl Client {
             .await
     }
 
-    /// The subjects that the node's applications watch. Each application calls a service of another group.
+    /// Returns the services and keys that the node's applications watch. Each application calls a service of another node group.
     pub fn subjects(&self) -> impl Iterator<Item = Subject> {
         let (own, groups) = (self.index / INSTANCES, self.nodes / INSTANCES);
         let upstreams =
@@ -241,7 +241,7 @@ impl Client {
         .await
     }
 
-    /// The node's periodic requests and their mean intervals, which an agent scales with the size of the datacenter.
+    /// Returns the node's periodic requests and their mean intervals. As on a real agent, the intervals scale with the datacenter's size.
     pub fn chores(&self) -> [(Chore, Duration); 4] {
         let coordinates = Duration::from_secs(15).max(Duration::from_secs_f64(self.nodes as f64 / 64.0));
         [

@@ -1,4 +1,4 @@
-//! HTTP/1.1 and gRPC clients and their backend, all on one single-threaded runtime. The path of a request is the size of its response.
+//! HTTP/1.1 and gRPC clients and their backend, all on one single-threaded runtime. A request's path gives the response size.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;

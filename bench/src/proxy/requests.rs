@@ -1,4 +1,4 @@
-//! The HTTP/1.1, gRPC and memory benchmarks. The proxies alternate within each round, and each figure is a median over rounds.
+//! The HTTP/1.1, gRPC and memory benchmarks. Each round runs every proxy once, and each result is the median over all rounds.
 
 use super::{
     load::{self, Client, Outcome, Protocol, Row},
@@ -54,7 +54,7 @@ impl Figure {
 
 struct Bench<'a> {
     options: &'a Options,
-    /// The proxies under test: first the built-in proxy, then the one that ratios refer to, then any others.
+    /// The proxies under test. The first is the built-in proxy, and the second is the baseline for ratios.
     programs: Vec<Program>,
     mesh: Mesh,
     runtime: Runtime,

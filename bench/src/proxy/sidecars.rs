@@ -176,7 +176,7 @@ impl Mesh {
 }
 
 fn start_haproxy(haproxy: &Path, dir: &Path, name: &str, section: &str) -> Result<Process> {
-    // By default, HAProxy closes upstream connections once they use a quarter of its descriptors, and then handshakes for each
+    // Raise HAProxy's pool limits. By default it stops reusing upstream connections at a quarter of its descriptors, and handshakes per
     // request.
     const COMMON: &str = "global\nnbthread 1\nmaxconn 2100\ntune.pool-low-fd-ratio 90\ntune.pool-high-fd-ratio 90\n\
                           defaults\nmode http\nhttp-reuse always\n\

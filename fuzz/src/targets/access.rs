@@ -17,8 +17,8 @@ pub(super) fn acl_rules(input: &[u8]) {
     }
 }
 
-/// Authorizes the resource of each rule. Asserts that rule order does not matter, `write` implies `read`, an exact `deny` wins, and a
-/// namespace's policy grants nothing in another partition.
+/// Checks access to the resource that each rule names. Rule order must not matter, `write` must imply `read`, and an exact `deny` must win.
+/// A namespace's policy must grant nothing in another partition.
 fn check(rules: &[Rule], home: &Tenancy, defaults: Defaults) {
     let (rights, reversed) =
         (Authorizer::new(rules, defaults), Authorizer::new(rules.iter().rev(), defaults));

@@ -88,7 +88,7 @@ pub(super) fn tls_preface(input: &[u8]) {
         None
     };
     let whole = read(input.len().max(1));
-    // Above the size limit, the result depends on the chunk that crosses the limit.
+    // Compare only inputs below the size limit. Above it, the result depends on which chunk crosses the limit.
     if input.len() < gateway::hello::HELLO_BYTES_MAX {
         for step in [1, 2, 61] {
             assert_eq!(read(step), whole, "in pieces of {step}");

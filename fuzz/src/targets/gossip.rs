@@ -4,7 +4,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::{collections::BTreeMap, hash::Hasher as _, time::Duration};
 
-/// A member of an unencrypted pool. The corpus's packets depend on this `name`, `addr` and `bump`, so keep them stable.
+/// Builds a member of an unencrypted gossip pool. Do not change its `name`, `addr` or `bump`: the corpus's packets depend on them.
 fn member() -> gossip::Core {
     let config = gossip::CoreConfig {
         name: "n1".into(),

@@ -68,7 +68,7 @@ pub(super) fn http_head(input: &[u8]) {
         let classes = memchr::memmem::find_iter(&received, "HTTP/1.").filter_map(|at| received.get(at + 9));
         classes.filter(|class| **class != b'1').map(|class| char::from(*class)).collect::<String>()
     });
-    // One status list may be a prefix of the other: hyper closes the connection if an unread body has not fully arrived.
+    // Allow either list of statuses to end early, because hyper closes the connection if an unread body has not fully arrived.
     assert!(whole.starts_with(&cut) || cut.starts_with(&whole), "status classes {whole} and {cut}");
 }
 

@@ -29,7 +29,7 @@ pub(super) fn admission_request(input: &[u8]) {
         account_service_name: None,
         quotas: None,
     };
-    // The API server rejects a pod with an invalid port after the webhook has run.
+    // A pod with an invalid port can reach the webhook, because the API server validates ports only afterwards.
     let containers = target.pod.spec.iter().flat_map(|spec| &spec.containers);
     let has_invalid_port = containers
         .flat_map(|container| container.ports.iter().flatten())

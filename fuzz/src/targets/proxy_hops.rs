@@ -12,8 +12,8 @@ use proxy_plan::{EscapedSlashes, ForwardedFor, Http, Normalization, Ppm};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-/// Input: two-word lines, first the method and target, then the headers. The second proxy must see the path that the first
-/// authorized.
+/// Input: a request as `METHOD TARGET`, then one `NAME VALUE` line per header. The request passes through two proxies, and the second must
+/// see the path that the first authorized.
 pub(super) fn proxy_hops(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));

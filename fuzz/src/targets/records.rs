@@ -35,7 +35,7 @@ fn round_trips<T: Serialize + DeserializeOwned>(message: &[u8]) -> Option<T> {
     let tagged = |value: &T| codec::encode_as(TAGGED, value).expect("what was decoded can be encoded");
     let again: T = codec::decode(&tagged(&value)).expect("what was encoded can be decoded");
     assert_eq!(tagged(&again), tagged(&value), "round trip");
-    // Only check for panics: in the positional layout, a value that no API accepts need not round-trip.
+    // For the positional layout, check only that nothing panics. It need not round-trip values that no API accepts.
     let _ = codec::decode::<T>(&codec::encode(&value).expect("what was decoded can be encoded"));
     Some(value)
 }

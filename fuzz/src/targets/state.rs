@@ -46,7 +46,8 @@ pub(super) fn log_entry(input: &[u8]) {
     assert_reloads(&store);
 }
 
-/// Generates a value from a few names and small numbers, so that commands often touch the same rows. Each byte makes one choice.
+/// Generates a value from `choices`, one byte per decision. It uses few names and small numbers, so that commands often touch the same
+/// rows.
 fn generate<T: DeserializeOwned>(variants: &[&str], choices: &[u8]) -> Option<T> {
     const WORDS: &[&str] = &[
         "",
@@ -74,8 +75,8 @@ fn generate<T: DeserializeOwned>(variants: &[&str], choices: &[u8]) -> Option<T>
     exemplar::throw(variants.get(usize::from(*variant))?, Dice { thrown, words: WORDS }).ok()
 }
 
-/// Input: generator choices for a query, then for each command. In addition to the properties of [`log_entry`], a changed result must
-/// wake the query.
+/// Input: bytes from which to generate a query, then bytes for each command. The properties of [`log_entry`] must hold, and a command that
+/// changes the query's result must wake it.
 pub(super) fn commands(input: &[u8]) {
     static QUERIES: LazyLock<&[&str]> = LazyLock::new(exemplar::variants::<Query>);
     static COMMANDS: LazyLock<&[&str]> = LazyLock::new(exemplar::variants::<Command>);

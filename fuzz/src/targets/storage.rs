@@ -25,7 +25,7 @@ fn frame_records(input: &[u8]) -> Vec<u8> {
     [&SNAPSHOT_MAGIC[..], &[FORMAT, 0], &length.to_le_bytes(), &checksum.to_le_bytes(), &records].concat()
 }
 
-/// Input: a snapshot, or its records. A loadable snapshot must also pass chunked verification, and survive another save and load.
+/// Input: a snapshot, or its records without framing. If it loads, it must pass the streaming verifier and survive another save and load.
 pub(super) fn snapshot(input: &[u8]) {
     for bytes in [input, &frame_records(input)] {
         let mut verifier = Verifier::new(io::sink());

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The file system's size. It fits a few Raft log segments and two snapshots, so only the nemesis fills it.
+/// The file system's size. It holds a few Raft log segments and two snapshots, so it fills up only when the nemesis fills it.
 const SIZE: &str = "size=320m";
 const BALLAST: &str = "ballast";
 
@@ -55,7 +55,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether the disk has been filled. Space is reclaimed only some time after the ballast file is unlinked.
+    /// Whether the nemesis has filled the disk. After its ballast file is unlinked, the space takes some time to become free.
     pub fn is_full(&self) -> bool {
         self.0.join(BALLAST).exists() || rustix::fs::statvfs(&self.0).is_ok_and(|stats| stats.f_bavail == 0)
     }

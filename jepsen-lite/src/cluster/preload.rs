@@ -9,7 +9,7 @@ use std::{
     process::Command,
 };
 
-/// A preloaded library and its control file for one server. The file holds a 64-bit setting and a 64-bit counter.
+/// A preloaded library and one server's control file, which holds a 64-bit fault setting and a 64-bit counter.
 #[derive(Debug)]
 pub(super) struct Library {
     name: &'static str,

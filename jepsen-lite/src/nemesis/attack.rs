@@ -30,7 +30,8 @@ pub struct Attack<'a> {
     stalled: Mutex<Option<String>>,
 }
 
-/// The pause grows with the number of nemeses, so that one or two faults are active on average and clients still make progress.
+/// Returns the pause between faults. It grows with the number of nemeses, so that only one or two faults are active on average and clients
+/// still make progress.
 fn rest_ms(nemeses: usize) -> Range<u64> {
     REST_MS.start..REST_MS.end + nemeses.saturating_sub(2) as u64 * FAULT_MS.start.midpoint(FAULT_MS.end)
 }
@@ -81,14 +82,14 @@ impl<'a> Attack<'a> {
         }
     }
 
-    /// Returns the run's nemesis if there is exactly one. Nemesis-specific checks need that, because other faults could explain a lack of
-    /// progress or reset the metrics.
+    /// Returns the run's nemesis if there is exactly one. Nemesis-specific checks run only then, because another fault could explain a lack
+    /// of progress or reset the metrics.
     fn alone(&self) -> Option<Nemesis> {
         self.mix.kinds().next().filter(|_| self.mix.kinds().len() == 1)
     }
 
-    /// Runs the nemesis's progress check, if any, and returns a success message. Call it before the workload. The workload triggers
-    /// snapshots, which would compact the log that the check's follower has to catch up on.
+    /// Runs the nemesis's liveness check, if any, and returns a success message. Call it before the workload, whose snapshots would compact
+    /// the log that the check makes a follower catch up on.
     ///
     /// # Errors
     /// The check cannot be set up.

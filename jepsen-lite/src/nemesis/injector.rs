@@ -28,7 +28,7 @@ pub(super) struct Injector<'a> {
     datacenter: Range<usize>,
     /// The servers that this nemesis has killed, paused or made leave.
     claimed: Vec<usize>,
-    /// The server with a lowered descriptor limit, its epoch and its previous limit.
+    /// The server whose file descriptor limit was lowered, with its process epoch (see `Server::epoch`) and its previous limit.
     limited: Option<(usize, u32, u64)>,
 }
 
@@ -154,7 +154,7 @@ impl<'a> Injector<'a> {
         all
     }
 
-    /// Picks the victims. Successive rounds cycle through one server, the leader, a majority and all, using only the first `kinds`.
+    /// Picks the victims. Successive rounds cycle through the first `kinds` of these: any one server, the leader, a majority, all servers.
     fn victims(&mut self, kinds: usize) -> Vec<usize> {
         match self.round % kinds {
             0 => vec![self.any()],
@@ -237,7 +237,7 @@ impl<'a> Injector<'a> {
         let shown = loop {
             let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
             let shown = date(&mut client).map(|d| d - i64::try_from(now).unwrap_or(0) % 86_400);
-            // Comparing the time of day is enough. The header is refreshed once per second.
+            // Allow a few seconds of error, because the header is refreshed only once per second. Comparing the time of day is enough.
             let wanted = |d: i64| (d - seconds).rem_euclid(86_400).min((seconds - d).rem_euclid(86_400)) < 5;
             if shown.is_some_and(wanted) || begin.elapsed() > Duration::from_secs(5) {
                 break shown.map(|d| (d - seconds).rem_euclid(86_400).min((seconds - d).rem_euclid(86_400)));
@@ -274,7 +274,7 @@ impl<'a> Injector<'a> {
         let victim = self.leader_or_any();
         let server = &self.cluster.servers[victim];
         let (epoch, open) = (serving(server)?, server.usage().ok()?.descriptors);
-        // The limit caps descriptor numbers, not their count. At 3, the server cannot even reuse a descriptor that it closes.
+        // The limit applies to descriptor numbers, not to their count. With a limit of 3, even closing a descriptor frees none for reuse.
         let limit = if self.round % 4 < 2 { 3 } else { open + 2 };
         self.limited = Some((victim, epoch, server.limit_descriptors(epoch, limit)?));
         Some(format!("limit of {limit} descriptors for {}, which has {open} open", server.name))
@@ -319,7 +319,7 @@ impl<'a> Injector<'a> {
                 let Ok((Some(configuration), _)) = read else { return false };
                 configuration["Servers"].as_array().is_some_and(|all| all.iter().all(|s| s["Node"] != **name))
             };
-            // Read the configuration again after a successful write, which proves that the configuration is committed.
+            // A successful write proves that the Raft configuration is committed, so check for the server's absence again afterwards.
             is_absent(&mut client)
                 && matches!(client.send("PUT", "/v1/kv/jepsen/left", name).done(), Done::Yes(_))
                 && is_absent(&mut client)
@@ -327,7 +327,7 @@ impl<'a> Injector<'a> {
     }
 }
 
-/// Returns a server's process epoch once it has finished starting. During startup, a lack of resources may make it exit.
+/// Returns a server's process epoch if it has finished starting. A server that is still starting may exit if it lacks resources.
 fn serving(server: &Server) -> Option<u32> {
     let epoch = server.epoch()?;
     let reply = Client::new(server.http(), Duration::from_secs(1)).send("GET", "/v1/status/leader", "");

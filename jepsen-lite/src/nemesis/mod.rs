@@ -117,7 +117,7 @@ impl Nemesis {
         matches!(self, Self::Partition | Self::Delay | Self::Loss | Self::Replay | Self::Bandwidth)
     }
 
-    /// The minimum number of servers: network faults need a link, and others need survivors.
+    /// The minimum number of servers for this nemesis. Network faults need two, and liveness checks need a quorum with one server down.
     pub const fn servers_min(self) -> usize {
         match self {
             Self::Partition | Self::Delay | Self::Loss | Self::Membership | Self::Replay => 2,

@@ -76,7 +76,7 @@ impl<'a> Processes<'a> {
             let Some(status) = (!state.claimed.contains(&n)).then(|| server.take_ended()).flatten() else {
                 continue;
             };
-            // A server that starts on a full disk may exit, but not crash. Only Consul may also exit when its disk fills up later.
+            // An orderly exit is allowed for a server that started on a full disk. Consul may also exit when its disk fills up later.
             let lacks_space = state.started_on_full_disk.contains(&n)
                 || (!self.cluster.setup().ours && server.disk().is_ok());
             if !(lacks_space && is_orderly(status)) {

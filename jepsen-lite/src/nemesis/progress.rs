@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 const SYNC: Duration = Duration::from_millis(700);
 const BITS_PER_SECOND: u64 = 3_000_000;
-/// Number of values in the backlog, which takes 8 s over the throttled link.
+/// Number of values that the follower must catch up on. Sending them takes 8 s over the throttled link.
 const VALUES: usize = 6;
 const VALUE_BYTES: usize = 500_000;
 const PREFIX: &str = "/v1/kv/jepsen/progress";

@@ -77,7 +77,7 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
         serde_json::json!({ "Node": "external", "Address": "192.0.2.1", "Service": { "Service": NAME } });
     stage.put(0, "/v1/catalog/register", &service.to_string())?;
     wait_data(stage)?;
-    // Write once more: a server saves its commit index only with the next entry, so after a restart it may lack the last write.
+    // Add a later write. A server persists its commit index only with the next entry, so after a restart it may not apply the last one.
     stage.put(0, "/v1/kv/later", "1")?;
     for n in 0..SERVERS {
         stage.wait(|| stage.get(n, "/v1/kv/later?stale&raw")?.as_u64().context("not replicated"))?;

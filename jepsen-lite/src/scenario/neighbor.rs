@@ -64,7 +64,7 @@ fn reuse(stage: &Stage<'_>, [first, second]: &mut [Side; 2], n: usize, name: &st
     first.agents.retain(|agent| *agent != n);
     second.agents.push(n);
     second.names.push(name.to_owned());
-    // Accept either cluster's marker here. The later checks report an agent in the wrong cluster.
+    // Wait for either cluster's marker key. If the agent joined the wrong cluster, the later checks report that.
     stage.wait(|| stage.get(n, &format!("{MARKER}?raw"))?.as_u64().context("no marker")).map(drop)
 }
 

@@ -1,6 +1,6 @@
-//! One cluster under many rounds of workloads and faults. It fails on a violation, or when memory, descriptors or disk use keep growing.
+//! Runs one cluster through many rounds of workloads and faults. Fails on a violation, or if memory, descriptors or disk use keep growing.
 //!
-//! A restart hides a leak, so no nemesis ends the process of each datacenter's first server.
+//! No nemesis stops the first server of a datacenter, because a restart would hide a leak.
 
 mod cleanup;
 pub mod trend;

@@ -20,9 +20,9 @@ pub(super) struct Entry {
     pub(super) query: &'static str,
 }
 
-/// The entries that are rewritten in a mixed-version cluster, each with the storage format whose fixture contains the entry.
+/// The config entries to rewrite in a mixed-version cluster, each with the storage format whose test data includes it.
 ///
-/// A `terminating-gateway` entry, or an `exported-services` entry with resources, is not included: writing it would prevent a rollback.
+/// This omits `terminating-gateway` entries, and `exported-services` entries with resources, because writing them would prevent a rollback.
 const REWRITTEN: [(u8, Entry); 15] = {
     const fn entry(kind: &'static str, name: &'static str, query: &'static str) -> Entry {
         Entry { kind, name, query }
@@ -128,7 +128,7 @@ impl<'a> Expected<'a> {
         Ok(())
     }
 
-    /// Checks that a client agent returns the servers' data. For entries named `reduced`, only the name must be listed.
+    /// Checks that a client agent returns the servers' data. For entries whose name equals `reduced`, only the name is compared.
     pub(super) fn check_through(&self, client: &Server, reduced: &str) -> Result<()> {
         let mut answers = self.servers.clone();
         let rows = answers.values_mut().filter_map(|response| response.body.as_array_mut()).flatten();
@@ -142,7 +142,7 @@ impl<'a> Expected<'a> {
             stored::wait_same(agent.http(), before, "", except).with_context(|| agent.name.clone())
         };
         let servers = self.cluster.servers.iter().map(|s| same(s, &self.servers, &[]));
-        // Ignore indexes on client agents, which leave when stopped and then register everything again.
+        // Ignore indexes on client agents. A stopped client leaves the cluster, so its restart registers everything under new indexes.
         let clients = self.cluster.clients.iter().map(|c| same(c, &self.client, &stored::INDEX_FIELDS));
         let wrong = servers.chain(clients).chain([state::wait_same(self.cluster)]).filter_map(Result::err);
         wrong.map(|e| format!("{e:#}")).collect()

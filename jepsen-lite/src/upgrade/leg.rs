@@ -1,4 +1,4 @@
-//! One leg of the test: a rolling upgrade or rollback under continuous load.
+//! One leg of the upgrade test: a single rolling upgrade or rollback under continuous load.
 
 use super::{
     Release, Row,
@@ -162,7 +162,7 @@ impl Leg<'_> {
             }
             self.begin_turn(n, row)?;
             if n == client {
-                // A newer client agent cannot update proxy configuration from servers whose release has no built-in proxy.
+                // Stop the proxies if the servers' release has no built-in proxy, since the client agent can no longer configure them.
                 if !release.has_proxy() {
                     self.mesh.stop_proxies();
                 }
@@ -175,7 +175,7 @@ impl Leg<'_> {
                     .context("with all agents replaced")?;
             } else {
                 self.replace(n, release)?;
-                // Rewrite the entries through a replaced server, then the last server to be replaced, then the client agent.
+                // Rewrite the entries through a different agent in each step: a replaced server, the last old server, then the client.
                 expected.rewrite(self.cluster.agent(if step == 0 { n } else { order[step + 1] }))?;
             }
         }
@@ -276,8 +276,8 @@ pub(super) fn stop(agent: &Server) -> Result<()> {
     Ok(())
 }
 
-/// Returns the log lines that would alert an operator. Ignores openraft's errors about requests and heartbeats to a stopping server, since
-/// the sender also receives those errors.
+/// Returns the log lines that would alert an operator. It ignores the errors that openraft logs for requests and heartbeats to a stopping
+/// server, because these are also returned to the sender.
 fn alarming(agent: &Server) -> Vec<String> {
     let log = agent.log();
     let ends = ["[ERROR] openraft::raft::raft_inner:", "[ERROR] openraft::core::heartbeat::worker:"];

@@ -1,8 +1,8 @@
 //! Tests rolling upgrades and rollbacks under load.
 //!
-//! `leg` moves all agents from one binary to another. `release` identifies a binary, `data` stores data and compares it, `mesh` runs
-//! proxies in front of `echo`, `traffic` calls through them, and `row` reports the result. `tagged` is the last stage, which writes
-//! `tagged_entries` in format 4.
+//! `leg` moves all agents from one binary to another, and `row` reports the result. `release` identifies a binary, and `data` stores and
+//! compares test data. `traffic` calls the `echo` service through the proxies that `mesh` runs. The last stage, `tagged`, writes the format
+//! 4 entries of `tagged_entries`.
 
 mod data;
 mod echo;
@@ -49,7 +49,7 @@ pub struct Plan {
     pub write_format_4: bool,
 }
 
-/// The longest write outage that one election explains: the old leader's lease plus the maximum election timeout.
+/// The longest write outage that one election can cause: the old leader's lease plus the maximum election timeout.
 pub fn election() -> Duration {
     raft::Timing::of_multiplier(DEFAULT_MULTIPLIER).election_max * 2
 }

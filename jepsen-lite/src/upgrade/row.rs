@@ -4,7 +4,7 @@ use super::election;
 use crate::{exit::Conclusion, report, workload::Violation};
 use std::time::Duration;
 
-/// The longest accepted write outage, in election durations. A split vote takes two elections, and the machine may be busy.
+/// The longest accepted write outage, as a multiple of one election's duration. It allows for a split vote and a busy machine.
 const ELECTIONS_MAX: f64 = 3.0;
 
 /// The table header.

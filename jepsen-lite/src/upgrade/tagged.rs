@@ -48,7 +48,7 @@ fn write_and_check(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>, row:
     leg.restart_servers(&plan.to, row)?;
     check_servers(leg.cluster, &written).context("after a restart")?;
     ensure!(!leg.mesh.call(Caller::Switched)?, "the `*/*` intentions do not apply after a restart");
-    // Delete the `*/*` intentions. Older agents list them inside other entries, which would differ from the recorded responses.
+    // Delete the `*/*` intentions. An older agent sees them merged into other entries, which would then differ from the recorded responses.
     stored::store(server.http(), &format!("DELETE {ALL_NAMESPACES}"))?;
     leg.mesh.wait_until(Caller::Switched, true).context("without `*/*` intentions")?;
     expected.check_through(client, NAME)

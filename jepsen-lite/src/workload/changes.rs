@@ -1,8 +1,8 @@
-//! Change queries: clients rebuild a KV prefix or a service from change queries to varying servers, and compare that replica with a full
+//! Tests change queries. Clients maintain a replica of a KV prefix or a service by querying varying servers, and compare it with a full
 //! listing.
 //!
-//! If a listing is read after a replica reached index `R`, and the listing's index is at most `R`, the two must be equal. Both are then
-//! recorded under one index, so that [`rules::contents`] compares them.
+//! Suppose that a replica reaches index `R`, and a later listing has an index of at most `R`. The two must then be equal. Both are recorded
+//! under the same index, so that [`rules::contents`] compares them.
 
 use super::{Checked, Worker, Workload, interface::check_rules, worker};
 use crate::{

@@ -9,7 +9,7 @@ use crate::{
 };
 use rand::Rng;
 
-/// The number of active keys, and of calls before they are rotated. Short histories are quick to check.
+/// The number of keys in use at a time. Keys are replaced regularly, because short histories are quick to check.
 const KEYS: u64 = 3;
 const CALLS: u64 = 240;
 

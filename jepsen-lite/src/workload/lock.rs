@@ -98,7 +98,7 @@ impl Locks {
         }
     }
 
-    /// Tries a lock once and destroys the session. If the session held the lock, that starts the lock-delay.
+    /// Makes one attempt to acquire a lock, then destroys the session. If the attempt succeeded, this starts the lock-delay.
     fn delayed(&self, worker: &mut Worker<'_>) {
         let key = worker.key(DELAYED, 1, CALLS);
         let Some(session) = self.create(worker, DELAY) else { return };
@@ -117,7 +117,7 @@ impl Locks {
         worker.call(key, ("PUT", "/v1/txn", &body.to_string()), |reply: Reply| match reply.done() {
             Done::Yes(_) => (op(true), Outcome::Ok, String::new()),
             Done::No(409, _) => (op(false), Outcome::Ok, String::new()),
-            // A guarded write does not change the lock's state, so an unknown outcome can be dropped as a failure.
+            // A guarded write does not change the lock's state, so it is safe to record an unknown outcome as a failure.
             Done::No(_, text) | Done::Unknown(text) => (op(true), Outcome::Fail, text),
         });
     }

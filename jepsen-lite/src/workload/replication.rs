@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, time::Instant};
 
 /// The number of objects of each kind that the clients aim for.
 const OBJECTS: usize = 8;
-/// History keys have the form `KIND@LOCATION`. Writes are recorded under the primary, and final listings under a separate location.
+/// The primary datacenter. History keys have the form `KIND@LOCATION`: writes use this location, and final listings use their own.
 const PRIMARY: &str = "dc1";
 const FINAL: &str = "final";
 
@@ -113,8 +113,8 @@ fn listing(call: &Call<Op>) -> Option<&Listing> {
     }
 }
 
-/// Finds a listing that contains an object already known to be deleted. A deletion is known in a datacenter once it is acknowledged there,
-/// or once the object has disappeared from that datacenter's listings.
+/// Finds a listing that contains an object already known to be deleted. A datacenter knows of a deletion once it has acknowledged it, or
+/// once the object has disappeared from its listings.
 fn resurrected(calls: &[Call<Op>]) -> Option<Finding> {
     let mut by_end: Vec<_> = calls.iter().filter(|call| call.outcome == Outcome::Ok).collect();
     by_end.sort_by_key(|call| call.end);

@@ -18,7 +18,7 @@ const WAIT: Duration = Duration::from_millis(400);
 #[derive(Debug)]
 pub struct Watch;
 
-/// Returns a row's key number and value. The value reveals a change that leaves the index unchanged. Anything non-numeric becomes
+/// Returns a row's key number and value. Comparing values detects a change that failed to raise the index. Anything non-numeric becomes
 /// `u64::MAX`, which fails the checks.
 fn entry(row: &Value) -> (u64, u64) {
     let key = row["Key"].as_str().and_then(|k| k.rsplit('/').next()?.parse().ok());

@@ -31,7 +31,7 @@ pub struct Shared<'a> {
     pub values: AtomicU64,
     /// The number of calls started, which drives key rotation.
     pub calls: AtomicU64,
-    /// Maps session IDs (in the token workload, keys) to their numbers in the history.
+    /// Maps each session ID to its number in the history. The token workload reuses this map for its keys.
     pub sessions: Mutex<HashMap<String, u64>>,
     /// Query parameter of linearizable reads: empty, or `consistent`.
     pub linear: &'static str,
@@ -74,7 +74,8 @@ pub struct Worker<'a> {
     /// The random number generator.
     pub rng: SmallRng,
     client: Client,
-    /// During the final reads, tells whether time is up. Before that, a failed request is retried once; afterwards, nothing is sent.
+    /// Set during the final reads, and returns whether time is up. Until then, a failed request is retried once. After that, nothing is
+    /// sent.
     pub over: Option<&'a dyn Fn() -> bool>,
     /// The client's history.
     pub calls: Vec<Call<Op>>,
@@ -107,7 +108,7 @@ impl<'a> Worker<'a> {
         self.shared.values.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Picks one of `width` active keys. The keys rotate after `every` calls.
+    /// Picks one of the `width` keys in use. After every `every` calls, they are replaced by new keys.
     pub fn key(&mut self, kind: &str, width: u64, every: u64) -> String {
         let n = self.shared.calls.fetch_add(1, Ordering::Relaxed) / every;
         let which = self.rng.random_range(0..width);

@@ -1,5 +1,5 @@
-//! Limits how many expensive tests of one program run at once. `cargo test` has no test groups, so this mirrors the group `deployment`
-//! of `.config/nextest.toml`.
+//! Limits how many expensive tests run at once within one test binary. It mirrors the nextest group `deployment` in `.config/nextest.toml`,
+//! because `cargo test` has no test groups.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 

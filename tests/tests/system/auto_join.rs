@@ -120,7 +120,7 @@ fn command(dir: &Path) -> Result<Command> {
         .env("HOME", dir)
         .env("ARM_SUBSCRIPTION_ID", "shop")
         .env("GCE_METADATA_HOST", MOCK);
-    // Detects proxied metadata requests: Google's library would use this proxy even for loopback.
+    // Set a proxy to detect metadata requests that wrongly go through it. Google's library would use it even for loopback.
     command.env("HTTP_PROXY", format!("http://{SILENT}"));
     for variable in [
         "AWS_ENDPOINT_URL",
@@ -162,7 +162,7 @@ fn a_command_finds_the_server() -> Result<()> {
     let mut cluster = harness::cluster::Cluster::new(1, 0)?;
     crate::secured::configure(&mut cluster.nodes[0], "bootstrap_expect = 1");
     cluster.start()?;
-    // A second test cluster uses different ports, so none of its client's default join addresses work.
+    // Take the client from a second test cluster. Its ports differ, so its default join addresses cannot reach the server.
     let mut other = harness::cluster::Cluster::new(0, 1)?;
     let client = &mut other.nodes[0];
     client.args.push(format!("-retry-join=exec=env TOKEN={SECRET} echo {}", cluster.nodes[0].gossip()));

@@ -306,7 +306,7 @@ fn namespaces_and_partitions_are_managed_by_commands() -> Result<()> {
 #[test]
 fn k8s_becomes_its_program() -> Result<()> {
     use std::os::unix::fs::symlink;
-    // Link the binary into a separate directory, because the build directory has the real `praetor-k8s`.
+    // Link the binary into a separate directory, so that it runs the stub `praetor-k8s` instead of the real one in the build directory.
     let built = binary()?;
     let dir = tempfile::tempdir_in(built.parent().context("no directory")?)?;
     let praetor = dir.path().join("praetor");

@@ -58,7 +58,7 @@ enum End {
     Skipped,
 }
 
-/// These tests allow 250 ms for two synced writes, which a loaded machine can exceed.
+/// Timing-sensitive tests. They allow 250 ms for two synced writes, which a loaded machine can exceed.
 const TIMED: [&str; 2] = ["TestAPI_LockOneShot", "TestAPI_SemaphoreOneShot"];
 
 #[test]

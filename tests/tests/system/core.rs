@@ -36,7 +36,7 @@ fn lives(node: &Node, id: &str) -> Option<bool> {
     Some(!node.get(&format!("/v1/session/info/{id}?consistent"))?.as_array()?.is_empty())
 }
 
-/// A session ends at twice its TTL after the last renewal, or when its node fails, and not earlier. Its lock is then free after the
+/// A session ends twice its TTL after the last renewal, or when its node fails, but not earlier. Its lock becomes free after the
 /// lock-delay.
 #[test]
 fn sessions_end_in_time_and_with_their_node() -> Result<()> {
@@ -89,8 +89,8 @@ fn praetor(node: &Node, args: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// A snapshot saved through a client agent is restored through a server. All servers get the state, blocking queries wake, and a
-/// corrupt file changes nothing.
+/// A snapshot is saved through a client agent and restored through a server. Every server must get the state, and blocking queries must
+/// wake. Restoring a corrupt file must change nothing.
 #[test]
 fn a_snapshot_is_restored_on_every_server() -> Result<()> {
     let cluster = cluster(3, 1)?;
@@ -362,7 +362,7 @@ fn a_prepared_query_fails_over_to_a_partition_only_if_it_exports_the_service() -
     Ok(())
 }
 
-/// A session's `Checks` are added to the default `serfHealth` check. A node without an agent may lack `serfHealth`.
+/// A session depends on `serfHealth` in addition to its `Checks`, unless its node has no such check because it has no agent.
 #[test]
 fn a_session_with_checks_depends_on_gossip_where_it_can() -> Result<()> {
     let cluster = cluster(3, 0)?;

@@ -19,7 +19,7 @@ pub(crate) fn can_isolate(script: &str) -> bool {
     works
 }
 
-/// Picks the proxy for a single-proxy test: Envoy for an even `PRAETOR_SIM_FIRST_SEED`, otherwise the built-in one. `None` is a skip.
+/// Picks the proxy for a single-proxy test: Envoy if `PRAETOR_SIM_FIRST_SEED` is even, otherwise the built-in one. `None` is a skip.
 pub(crate) fn either_proxy() -> Result<Option<PathBuf>> {
     let seed: u64 = std::env::var("PRAETOR_SIM_FIRST_SEED").map_or(Ok(1), |seed| seed.parse())?;
     // Call `envoy()` even for the built-in proxy, because it also installs the Python packages.

@@ -182,7 +182,7 @@ fn shared(world: &World) -> Result<()> {
     let read = world.of("dc2-c1")?.call("GET", "/v1/kv/far?raw", "");
     ensure!(read.body == "from dc3", "{read:?}");
     world.of("dc1-c1")?.put("/v1/kv/key", "value")?;
-    // An external node has no `serfHealth` check. The agent must recognize that session error even from a remote datacenter.
+    // Creating a session for an external node must work across datacenters too, although that node has no `serfHealth` check.
     let (server, own) = (world.of("dc1-s1")?, "?dc=dc2&ns=sessions");
     server.put("/v1/namespace", r#"{"Name": "sessions"}"#)?;
     world.with_logs(wait_for("the namespace in dc2", || {
@@ -218,8 +218,8 @@ fn shared(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Renaming a node drops its services. A transaction that renames a node and fails must therefore also report an error for a check on a
-/// dropped service.
+/// Runs a failing transaction that renames a node, which drops the node's services. Its errors must include the later operation that adds a
+/// check to a dropped service.
 fn failing_rename(agent: &Process, query: &str) -> Result<()> {
     let id = "b0000000-0000-4000-8000-000000000001";
     let node = json!({ "Datacenter": "dc2", "Node": "old", "ID": id, "Address": "10.9.9.7", "Service": { "Service": "moved" } });
@@ -437,7 +437,7 @@ fn high_latency_link(world: &mut World) -> Result<()> {
     ensure!((0..READS).all(|_| found()), "no answer over the long line");
     let round_trips = line.round_trips() - before;
     line.delay(Duration::ZERO);
-    // Gossip and pings add a few round trips. A second round trip per read would double the count.
+    // Expect one round trip per read, plus a few for gossip and pings. Two per read would double the count.
     ensure!((READS..2 * READS).contains(&round_trips), "{READS} reads took {round_trips} round trips");
     Ok(())
 }
@@ -473,7 +473,7 @@ fn rotate(world: &mut World) -> Result<()> {
             }
         }
         for server in servers {
-            // The WAN pool is shared, so the first removal of the key applies to all datacenters.
+            // Ignore errors. The WAN pool is shared, so the first removal of the key already applies to all datacenters.
             let _already = world.of(server)?.cli(&["keyring", "-remove", harness::GOSSIP_KEY]);
         }
         for server in servers {
@@ -533,7 +533,7 @@ fn misconfigurations(world: &mut World) -> Result<()> {
     ensure!(shown.contains("dc9") && shown.contains("connection refused"), "{shown}");
     world.of_mut("dc3-lost")?.kill();
 
-    // Given a non-server certificate, the receiving server reports the actual and the expected identity.
+    // A server that presents a client certificate is rejected, with an error that names the actual and the expected identity.
     let dc1 = format!("{}:{GATEWAY_PORT}", world.of("dc1-gw1")?.ip);
     let way = if world.net.is_some() {
         world.net.as_ref().map(|n| format!("{}:{GATEWAY_PORT}", n.wan(1)))

@@ -416,12 +416,12 @@ fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
     let old = Gateway::start(&agent, &[&socket])?;
     let name = moves_to(&agent, &old, "one")?;
 
-    // Simulate an agent that serves cached reads, but cannot build proxy plans.
+    // Simulate an agent that serves cached reads, but cannot build the gateway's proxy configuration (its "plan").
     let cut_off = TcpListener::bind("127.0.0.1:0")?;
     let address = format!("-http-addr={}", cut_off.local_addr()?);
     let _new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &address])?;
     let mut refused_plans = 0;
-    // With backoff, this many retries outlast the time that a gateway waits for its plan when it is not replacing another process.
+    // With backoff, 8 retries take longer than a gateway waits for its configuration when it is not replacing another process.
     while refused_plans < 8 {
         let mut stream = cut_off.accept()?.0;
         let line = read_text(&mut stream, 18)?;
@@ -462,7 +462,7 @@ fn outlives_the_agent(agent: &mut Agent, gateway: &Gateway, name: &str, two: u16
     Ok(())
 }
 
-/// An unspecified address binds both IPv4 and IPv6, and the service manager is notified once the gateway accepts connections.
+/// A gateway with an unspecified address binds both IPv4 and IPv6. It notifies the service manager once it accepts connections.
 fn all_addresses(agent: &Agent) -> Result<()> {
     let (port, socket) = (free_ports(1)?[0], agent.dir.path().join("notify"));
     let manager = UnixDatagram::bind(&socket)?;

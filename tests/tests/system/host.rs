@@ -149,7 +149,7 @@ fn a_service_manager_is_notified_of_join_reload_and_shutdown() -> Result<()> {
     let mut command = early.command(&[], &["-retry-join", &join])?;
     command.env("NOTIFY_SOCKET", &socket).env("WATCHDOG_USEC", "200000");
     early.process = Some(Child::start(&mut command)?);
-    // The agent has attempted a join and serves requests, but neither counts as having joined.
+    // The agent must not report readiness yet. It serves requests and has attempted a join, but has not joined.
     early.wait("a failed join", || early.log().contains("Join cluster failed, will retry").then_some(()))?;
     manager.wait(&early, "WATCHDOG=1")?;
     ensure!(!manager.received().contains("READY"), "ready although nobody is there: {}", manager.received());

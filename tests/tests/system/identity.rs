@@ -61,7 +61,7 @@ fn datacenter() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The replacement joins before the old machine is detected as dead. The leader then changes, and finally the old machine returns.
+/// A replacement machine joins before the old one is detected as dead. Then the leader changes, and finally the old machine returns.
 #[test]
 fn a_replaced_machine_is_served_at_its_new_address_alone() -> Result<()> {
     let mut cluster = datacenter()?;

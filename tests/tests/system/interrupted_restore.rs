@@ -8,7 +8,7 @@ use std::{
     net::TcpStream,
 };
 
-/// Enough keys to exceed 16 MiB. A smaller snapshot does not enter the Raft log until its upload is complete.
+/// Enough keys to exceed 16 MiB, so that the restore reaches the Raft log before its upload is complete.
 const KEYS: usize = 40;
 
 /// Sends a request for `/v1/snapshot` without the last `withheld` bytes of its body.

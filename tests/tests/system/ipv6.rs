@@ -36,7 +36,7 @@ fn a_datacenter_works_without_ipv4() -> Result<()> {
     })
 }
 
-/// A proxy registered without an address is dialed at its node's address, and health-checked at 127.0.0.1.
+/// A proxy registered without an address must listen both at its node's address, where it is dialed, and at 127.0.0.1 for health checks.
 #[test]
 fn proxies_listen_at_the_ipv6_address_of_their_node() -> Result<()> {
     let Ok((_net, space)) = Net::isolated("ipv6-mesh") else {

@@ -54,7 +54,7 @@ fn oversized_and_unprintable_input_is_refused_briefly() -> Result<()> {
         ensure!(refused, "{expected}: {} {:.300}", answer.status, answer.body);
     }
     assert_eq!(node.get("/v1/catalog/services"), Some(json!({ "consul": [] })));
-    // No conflict: an auto-assigned sidecar port avoids the upstream's port, and listeners on different addresses may share a port.
+    // These ports do not conflict. An auto-assigned sidecar port avoids the upstream's, and different addresses may share a port.
     put(node, REGISTER, &with_sidecar("a", &json!({ "Proxy": upstream })))?;
     put(
         node,

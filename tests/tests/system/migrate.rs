@@ -161,7 +161,7 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     printed(&format!("delete token {ACCESSOR}")).and_then(|_| printed("delete kv app/a"))?;
     ensure!(new.status("/v1/acl/token/self", SECRET) == 403 && new.has("/v1/kv/app/b?raw", "moved"));
 
-    // With many keys, `-follow` reads only the changed keys. It must still report the earlier conflict and the total count.
+    // With many keys, `-follow` reads only the changed ones. Its status must still include the earlier conflict and the total count.
     let set = |n: usize| json!({"KV": {"Verb": "set", "Key": format!("many/{}/{n}", n / 10), "Value": ""}});
     for first in [0, 100, 200] {
         old.send("PUT", "/v1/txn", &(first..first + 100).map(set).collect())?;

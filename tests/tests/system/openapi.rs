@@ -14,7 +14,7 @@ fn run(script: &str, programs: &[PathBuf]) -> Result<()> {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut command = clean_command(&tools.join("bin/python"));
     command.arg("-B").arg(tests.join("openapi").join(script)).args(programs);
-    // Fix Python's hash seed, because set order affects what a seed generates.
+    // Fix Python's hash seed. Set order affects the generated requests, so a run could otherwise not be repeated from its seed.
     command.env("PYTHONPATH", tests.join("mesh")).env("PYTHONHASHSEED", "0");
     command.envs(std::env::vars().filter(|(name, _)| name.starts_with("PRAETOR_OPENAPI_")));
     let out = command.stdin(Stdio::null()).output()?;

@@ -9,7 +9,7 @@ use std::{
     thread,
 };
 
-/// `ops:s3cr t` in base64. The header must be sent, and the password must never be displayed.
+/// The Basic credentials `ops:s3cr t`. The agent must send this header, but never display the password.
 const AUTHORIZATION: &str = "Basic b3BzOnMzY3IgdA==";
 const PASSWORD: &str = "s3cr";
 

@@ -78,7 +78,7 @@ fn operator_recover_makes_the_last_server_the_datacenter() -> Result<()> {
 #[test]
 fn without_a_leader_stale_reads_come_from_the_server_that_has_its_data() -> Result<()> {
     let mut cluster = lost_two()?;
-    // The server may not know that the last writes are committed, so read the first key.
+    // Read the oldest key, because the restarted server may not know that the last writes are committed.
     let (path, name) = ("/v1/kv/kept/0?stale&raw", format!("{}.node.consul", cluster.nodes[2].name));
     for node in &mut cluster.nodes {
         node.args.extend(["-hcl".into(), "performance { rpc_hold_timeout = \"500ms\" }".into()]);

@@ -5,7 +5,7 @@ use anyhow::Result;
 use harness::process::binary;
 use harness::tools::installed;
 
-/// Praetor also plays the old cluster, unless `PRAETOR_TEST_CONSUL` is the path of a Consul binary.
+/// The source cluster of the migration runs Praetor too, unless `PRAETOR_TEST_CONSUL` is the path of a Consul binary.
 #[test]
 fn both_migration_paths_lose_nothing() -> Result<()> {
     let _permit = harness::load::deployment();

@@ -279,7 +279,7 @@ fn exports(root: &Client<'_>) -> Result<()> {
     let seen = |who: &Client<'_>, path: &str| {
         who.column(&format!("/v1/health/{path}partition=other"), "/Service/Service")
     };
-    // Makes a change, and returns the result of the blocking query that it wakes.
+    // Runs a blocking query while changing the exports, and returns the query's result.
     let after = |path: &str, to: &str| {
         let head =
             web.call("GET", &format!("/v1/health/{path}partition=other"), &Value::Null).head.to_lowercase();

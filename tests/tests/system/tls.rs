@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-/// Certificates in the cluster's directory: two CAs in `ca` and `other`, and the agents' files, named by node.
+/// The certificates in the cluster's directory. The two CAs are in `ca` and `other`, and each agent's files are named after its node.
 struct Certificates {
     binary: PathBuf,
     dir: PathBuf,
@@ -115,7 +115,7 @@ fn wait_logged(cluster: &Cluster, parts: &[&str]) -> Result<()> {
     }
 }
 
-/// Three servers and a client, and the port of server1's HTTPS API.
+/// Starts three servers and a client. Also returns the certificates and the port of server1's HTTPS API.
 fn datacenter() -> Result<(Cluster, Certificates, u16)> {
     let mut cluster = Cluster::new(3, 2)?;
     let certificates = Certificates::new(&cluster)?;

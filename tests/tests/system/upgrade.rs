@@ -114,11 +114,11 @@ fn archives_of_the_fourth_format_are_restored_whole() -> Result<()> {
 fn restore_archive(format: u8) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (recorded, archive) = unpack(&recording(format), dir.path())?;
-    // Use only the recorded responses. Both agents start with empty data directories.
+    // Start both agents with empty data directories instead of the recorded ones, so that all data comes from the restored archive.
     let empty = tempfile::tempdir()?;
     configure(&recording(format), empty.path())?;
     let both = Datacenter::start(&binary()?, empty.path())?;
-    // Wait for each agent's first anti-entropy sync, which would delete restored services. The sync sets the node's WAN address.
+    // Wait for each agent's first anti-entropy sync, which would delete restored services. A node's WAN address shows that it is done.
     for node in ["server", "client"] {
         let path = format!("/v1/catalog/node/{node}");
         let synced = || call(both.server(), "GET", &path, "", "").body.contains(r#""wan":"#).then_some(());

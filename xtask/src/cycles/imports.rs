@@ -123,8 +123,8 @@ impl Tree {
         Ok(at)
     }
 
-    /// Resolves a path written in the module `from`. `is_prefix` says that more segments follow, which tells a module from a
-    /// function of the same name. `active` holds the lookups in progress, because globs may import each other.
+    /// Resolves a path written in the module `from`. `is_prefix` means that more segments follow, so the path names a module rather than a
+    /// function. `active` holds the lookups in progress, to stop cycles of glob imports.
     fn resolve<'a>(
         &'a self,
         from: usize,
@@ -190,7 +190,7 @@ impl Module {
                 return group.items.iter().for_each(|tree| self.add_use(tree, path.clone(), is_reexport));
             }
             UseTree::Glob(_) => {
-                // Record the path as a use too, for a glob that imports an enum's variants.
+                // The glob may import an enum's variants, so also record its path as a use of that item.
                 self.paths.extend((!is_reexport).then(|| path.clone()));
                 return self.globs.push(path);
             }

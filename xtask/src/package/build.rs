@@ -41,7 +41,7 @@ fn build_with(
     names: &[&str],
     target: Option<Target>,
 ) -> Result<PathBuf> {
-    // Flags in the environment override all other sources, so the user's settings do not change the package.
+    // Pass the compiler flags through the environment, which overrides all other sources, so that user settings cannot change the package.
     let mut flags = TESTED_FLAGS.map(str::to_owned).to_vec();
     let is_host_amd64 = cfg!(all(target_os = "linux", target_arch = "x86_64"));
     if target.map_or(is_host_amd64, |target| target.is_linux() && target.architecture == "x86_64") {

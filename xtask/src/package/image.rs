@@ -169,7 +169,7 @@ fn add_layers(
     Ok(())
 }
 
-/// Refuses wrapper scripts, such as the `envoy` that pip puts on the PATH: their interpreter is not in the image.
+/// Rejects an Envoy that is a wrapper script, such as the one that pip puts on the PATH, because the image lacks its interpreter.
 fn check_envoy(path: &Path) -> Result<()> {
     let mut magic = [0; 4];
     fs::File::open(path)

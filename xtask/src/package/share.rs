@@ -6,7 +6,7 @@ use std::{fs, os::unix::process::CommandExt as _, path::Path, process::Command};
 
 /// Installs man pages and completion scripts under `prefix`. `zsh_dir` differs between Debian's zsh and upstream's.
 pub(super) fn install(program: &Path, tree: &Tree, prefix: &str, zsh_dir: &str) -> Result<()> {
-    // A completion script is generated for the name under which the binary was invoked.
+    // Invoke the binary as `praetor`, because it generates completions for the name under which it was invoked.
     let praetor = || {
         let mut command = Command::new(program);
         command.arg0("praetor");

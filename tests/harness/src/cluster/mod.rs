@@ -54,8 +54,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Prepares the example's servers and clients without starting them. They keep their addresses, but use a common set of free
-    /// ports and temporary data directories, so that they do not disturb a running agent.
+    /// Prepares the example's servers and clients without starting them. They keep the example's IP addresses, but use free ports and
+    /// temporary data directories, so that they do not disturb a running agent.
     ///
     /// # Errors
     /// No ports or disk space are available.

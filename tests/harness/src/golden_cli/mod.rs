@@ -1,7 +1,7 @@
-//! Replays recorded command lines of a real Consul against our binary.
+//! Replays CLI sessions recorded with a real Consul against our binary.
 //!
-//! Cases of a group run in order, in one working directory, against one fresh server. `golden/cli/README.md` says what a
-//! case holds. Start reading at [`replay`].
+//! The cases of a group run in order, in one working directory, against one fresh server. `golden/cli/README.md` describes the case format.
+//! Start reading at [`replay`].
 
 mod case;
 mod judge;

@@ -1,4 +1,4 @@
-//! Loads the recorded configuration cases and the list of those known to fail.
+//! Loads the recorded configuration cases, and the list of cases that are known to fail ("gaps").
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, de::DeserializeOwned};

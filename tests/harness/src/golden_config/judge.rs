@@ -18,7 +18,7 @@ pub fn wanted() -> Result<Vec<Case>> {
     Ok(all.into_iter().filter(|c| only.is_empty() || only.iter().any(|o| c.id.starts_with(o))).collect())
 }
 
-/// Fails if a case differs without being a known gap, or if a known gap passes.
+/// Fails if a case differs from its recording without being a known failure, or if a known failure now passes.
 pub fn judge(what: &str, results: Vec<(String, Vec<String>)>) -> Result<()> {
     let gaps: BTreeSet<String> = gaps()?.into_iter().filter(|g| g.part == what).map(|g| g.case).collect();
     let (mut passed, mut open, mut problems) = (0, 0, Vec::new());

@@ -17,7 +17,7 @@ pub struct Case {
     /// The API area that the case belongs to.
     #[serde(default)]
     pub area: String,
-    /// Whether the case only prepares later ones. It is then counted only if it fails.
+    /// Whether the case only prepares later cases. Such a case appears in the results only if it fails.
     #[serde(default)]
     pub setup: bool,
     #[serde(default)]

@@ -32,7 +32,7 @@ fn try_exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut M
         if let Some(other) = &case.meanwhile {
             let memory = &*memory;
             scope.spawn(move || {
-                // Wait for the recorded delay, so that the first request is already blocking. Its minimum-duration check verifies that.
+                // Wait for the recorded delay, so that the main request is already blocking. Its minimum duration confirms that.
                 thread::sleep(Duration::from_millis(other.after_ms));
                 // Only the effect on the first request is checked.
                 let _ = send(http, &other.request, memory);

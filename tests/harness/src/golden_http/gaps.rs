@@ -41,7 +41,7 @@ pub fn gaps(recording: &str) -> Result<Vec<Gap>> {
     .collect()
 }
 
-/// Returns a summary and the failures: differences that no gap covers, and gaps that no longer apply.
+/// Returns a summary and the failures. A failure is a difference that is not a known gap, or a known gap that now passes.
 ///
 /// Cases of the areas in `skip` are replayed for their side effects, but not checked.
 pub fn settle(cases: &[Case], outcomes: &[Outcome], gaps: &[Gap], skip: &[&str]) -> (String, Vec<String>) {

@@ -25,8 +25,8 @@ struct Session<'a> {
     lines: std::ops::RangeInclusive<usize>,
 }
 
-/// Finds the TTL sessions to renew. A replay on a busy machine is slower than the recording, so they would expire too early. If a session
-/// is meant to expire, a later case waits for the expiry with `retry_s`.
+/// Finds the TTL sessions to keep alive, which could expire too early on a busy machine. Renewal stops after the last case that expects a
+/// session, so a later case can still wait for its expiry with `retry_s`.
 fn sessions(cases: &[Case]) -> Vec<Session<'_>> {
     let made = cases.iter().enumerate().filter_map(|(line, case)| {
         let request = case.request.as_ref()?;
@@ -55,8 +55,8 @@ pub struct Outcome {
     pub diffs: Vec<String>,
 }
 
-/// Replays all cases in order against an agent with the `agent.json` of the folder `settings`. Cases that match `listed` get only
-/// their recorded retry time.
+/// Replays all cases in order against an agent configured by `agent.json` in the folder `settings`. Cases that match `listed` are retried
+/// only as long as recorded, instead of until `RETRY_TIMEOUT`.
 ///
 /// # Errors
 /// The agent does not start, or exits during the replay.

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 const FORMAT_2: &str = include_str!("../../../fixtures/format-2/extra.txt");
 const FORMAT_3: &str = include_str!("../../../fixtures/format-3/extra.txt");
 
-/// Paragraphs of the frozen `extra.txt` files, each as (storage formats that accept it, file, first words).
+/// The paragraphs of requests to take from the `extra.txt` fixtures, as (storage formats that accept it, file, first words).
 const PARAGRAPHS: [(RangeInclusive<u8>, &str, &str); 9] = [
     (2..=3, FORMAT_2, "# What format 2 added"),
     (2..=3, FORMAT_2, "PUT /v1/config?ns=spare"),
@@ -20,7 +20,8 @@ const PARAGRAPHS: [(RangeInclusive<u8>, &str, &str); 9] = [
     (3..=3, FORMAT_3, "# Export resources"),
 ];
 
-/// The requests that a release of `format` accepts beyond format 1. They build on [`SERVERS`](super::SERVERS).
+/// Returns the sample requests that a release of `format` accepts in addition to those of format 1. Send them after
+/// [`SERVERS`](super::SERVERS).
 ///
 /// # Errors
 /// A fixture lacks one of the paragraphs.

@@ -1,5 +1,5 @@
-//! Sample data of every kind that agents store. The requests in `fixtures/*.txt` write it and read it back, and the responses are
-//! compared with another release's.
+//! Sample data of every kind that agents store. The requests in `fixtures/*.txt` write the data and read it back, so that the responses of
+//! different releases can be compared.
 
 mod additions;
 mod datacenter;
@@ -122,7 +122,7 @@ fn read(http: SocketAddr, path: &str, param: &str) -> Said {
     Said { status, body: serde_json::from_str(&body).unwrap_or(Value::String(body)) }
 }
 
-/// Corrects a recorded response for a bug in its release: up to format 2, a token listing ignored its namespace.
+/// Corrects a recorded response for a bug in the release that produced it. Up to format 2, token listings ignored the namespace.
 fn corrected(path: &str, recorded: &Said) -> Said {
     let mut response = recorded.clone();
     if let (Some(query), Value::Array(tokens)) = (path.strip_prefix("/v1/acl/tokens"), &mut response.body) {
@@ -198,8 +198,8 @@ fn compare(at: &str, before: &Value, now: &Value, except: &[&str], out: &mut Vec
         }
         // `null` and an empty list are equivalent.
         (Value::Null, Value::Array(now)) if now.is_empty() => {}
-        // Two indexes may differ from the recording. The CA's index advances when a rotated-out root is pruned, which depends on the date.
-        // An API gateway's index covers status changes, which released versions ignored.
+        // Allow two indexes to exceed the recording. The CA's index rises when an old root is pruned, which depends on the date. An API
+        // gateway's index now rises with its status, which it did not in released versions.
         (Value::Number(before), Value::Number(now))
             if (at.starts_with("/v1/connect/ca/") || at.starts_with("/v1/config/api-gateway"))
                 && at.ends_with(".ModifyIndex")

@@ -1,5 +1,5 @@
-//! One mock for all providers and their metadata services. Each API checks the credentials, and tests pagination by returning the
-//! address to join on its second page.
+//! One mock for all providers and their metadata services. Each API checks the credentials. To test pagination, the address to join appears
+//! only on the second page.
 
 use super::{SECRET, URL};
 use serde_json::json;

@@ -8,7 +8,7 @@ use std::{fs::File, net::SocketAddr, process::Stdio, time::Duration};
 /// A generous timeout for anything that a process does.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The services of every test: two instances of `web`, `six` with an IPv6 address, and `broken`, whose check fails.
+/// The services that every test gets: two instances of `web`, `six` with an IPv6 address, and `broken` with a failing check.
 const SERVICES: &str = r#"
 services {
   name = "web"

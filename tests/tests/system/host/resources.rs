@@ -88,7 +88,7 @@ fn a_client_starts_on_a_full_or_read_only_disk_and_recovers() -> Result<()> {
         ensure!(checks(&agent).contains("passing"));
         ensure!(put(&agent, "maintenance?enable=true", "") == 500 && !checks(&agent).contains("maintenance"));
         ensure!(put(&agent, "check/pass/alive", "") == 200);
-        // The saved check status can be truncated on a full disk, but not on a read-only one.
+        // The update must invalidate the saved check status. Truncating its file works on a full disk, but not on a read-only one.
         ensure!(put(&agent, "check/warn/alive", "") == if is_full { 200 } else { 500 });
         ensure!(checks(&agent).contains("warning"));
 

@@ -1,5 +1,5 @@
-//! Stored and wire encodings match those of released versions. The many examples are generated in this crate, which compiles without
-//! optimisation.
+//! Stored and wire encodings must match those of released versions. These tests are in this crate because it compiles without optimisation,
+//! and they generate many examples.
 
 mod mixed;
 mod rpc;

@@ -392,7 +392,7 @@ fn every_recorded_configuration_is_planned_for_the_built_in_proxy() -> Result<()
             "{name}: {:?} are missing",
             Vec::from_iter(wanted.difference(&keys))
         );
-        // Both kinds of proxy get the same listeners, unless the plan reports why one is missing.
+        // The built-in proxy must get the same listeners as Envoy, unless its configuration reports that it refuses all traffic.
         for (listener, _) in envoy.of_kind(Kind::Listener) {
             let is_closed = planned.reports().iter().any(|report| report.contains("it refuses all traffic"));
             ensure!(is_closed || planned.get(Kind::Listener, listener).is_some(), "{name} lacks {listener}");
@@ -566,8 +566,8 @@ fn a_config_entry_lets_instances_be_dialed_by_ip() -> Result<()> {
     ensure!(world.write(&json!({ "Kind": "service-defaults", "Name": "db", "TransparentProxy": direct }))?);
     assert_eq!(dialed(&world)?, ["db 10.0.0.2", "db 10.0.0.3"]);
 
-    // Dialable: an explicit upstream, and other instances of the proxy's own service. Not dialable: the proxy's own IP, and a terminating
-    // gateway's IP.
+    // The proxy may dial an explicit upstream directly, and other instances of its own service. It must not dial its own IP or a
+    // terminating gateway's.
     ensure!(
         world.write(
             &json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [{ "Name": "old" }] })
@@ -630,7 +630,7 @@ fn a_transparent_proxy_reaches_its_own_service_at_a_cluster_ip() -> Result<()> {
     Ok(())
 }
 
-/// A gateway with a route for all hosts, and one for `admin.example.com` that blocks a path and sends the rest to `db`.
+/// Builds a gateway with two routes. One matches all hosts. The other, for `admin.example.com`, blocks a path and sends the rest to `db`.
 fn gateway_with_a_blocking_rule() -> Result<(World, &'static str)> {
     let parents = json!([{ "Name": "gateway" }]);
     let blocked = json!({ "Matches": [{ "Path": { "Match": "prefix", "Value": "/secret" } }],

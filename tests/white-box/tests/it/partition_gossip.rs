@@ -129,7 +129,7 @@ fn move_pools(rt: &Runtime, cluster: &Cluster, old_server: &GossipHandle) -> Res
     wait_health(server, "a", "released", "passing")?;
     rt.block_on(old_client.leave());
     wait_health(server, "a", "released", "")?;
-    // The leader has handled a later leave event in the default pool, so it has also seen the moved clients leave that pool.
+    // The leader has handled this leave, so it has also handled the earlier ones of the clients that moved out of the default pool.
     ensure!(wait_health(server, "a", "web", "passing")? == before, "the check changed during the move");
     ensure!(list(a, "/v1/session/list").len() == 1, "the session ended during the move");
     Ok(())

@@ -104,7 +104,8 @@ impl<'a> Archive<'a> {
         Ok(file)
     }
 
-    /// Writes the OCI index. `tag` has no registry, so it gets the default prefix that the kubelet uses.
+    /// Writes the OCI index. The image name is `tag` with the prefix `docker.io/library/`, which the kubelet assumes for an unqualified
+    /// name.
     fn write_index(&self, tag: &str) -> Result<()> {
         let index =
             |manifests: &[Value]| json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": manifests });

@@ -32,7 +32,7 @@ const PROGRAMS: &[(&str, &str)] = &[
 const EXTENSIONS: [&str; 10] =
     ["standard", "tcp", "udp", "owner", "multiport", "comment", "conntrack", "NAT", "DNAT", "REDIRECT"];
 
-/// The public CAs. The host's own bundle is not used, because it includes private CAs.
+/// The directory of Mozilla's public CAs. The host's own bundle is not used, because it may include private CAs.
 const CA_DIRECTORY: &str = "/usr/share/ca-certificates/mozilla";
 
 /// The Debian packages that the image takes files from.

@@ -75,7 +75,7 @@ fn short_lived_certificates_fail_no_connection() -> Result<()> {
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" }} }}\ndefault_intention_policy = \"allow\""
     );
     let mut mesh = Mesh::start(envoy, &acl, ROOT)?;
-    // The CA backdates leaves by a minute, so a TTL of 90 s leaves 30 s of validity.
+    // The CA backdates leaf certificates by a minute, so a TTL of 90 s gives 30 s of validity.
     let short = json!({ "Provider": "consul", "Config": { "LeafCertTTL": "90s", "SkipValidate": true } });
     mesh.put("/v1/connect/ca/configuration", &short)?;
     let to_db = free_ports(1)?[0];

@@ -54,7 +54,7 @@ fn denials_hold_when_a_proxy_rejects_its_rules() -> Result<()> {
     mesh.reaches(from_shop, "/", "x", "db")?;
     mesh.until("the refusal is told", refused(&mesh), |all| all.iter().any(|r| r["Type"] == "route"))?;
 
-    // A new denial also takes effect when the update has nothing new for the proxy to reject.
+    // A new denial must also take effect when the rejected resource itself is unchanged in the update.
     mesh.config(intentions(&json!([allow("web"), odd])))?;
     mesh.refuses(from_shop, "/", 403)?;
     mesh.reaches(from_web, "/", "x", "db")?;

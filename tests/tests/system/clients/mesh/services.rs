@@ -462,7 +462,7 @@ fn a_proxy_gets_only_the_identities_its_token_allows() -> Result<()> {
     mesh.put("/v1/connect/intentions/exact?source=web&destination=db", &json!({ "Action": "allow" }))?;
     mesh.reaches(to_db, "/", "x", "db")?;
 
-    // A gateway gets no certificate for a service without `service:write` on it, even if the agent has the certificate cached.
+    // A gateway gets a service's certificate only with `service:write` on that service, even if the agent has the certificate cached.
     mesh.config(json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [{ "Name": "db" }] }))?;
     let registration = json!({ "Kind": "terminating-gateway", "Name": "out", "Port": free_ports(1)?[0], "Address": "127.0.0.1" });
     mesh.put("/v1/agent/service/register", &registration)?;

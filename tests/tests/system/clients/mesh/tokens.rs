@@ -74,7 +74,7 @@ fn rotate(over_xds: bool) -> Result<()> {
     mesh.reaches(port, "/", "x", "db")?;
     let logs = |text: &str| mesh.until(text, || mesh.log("db"), |log| log.contains(text));
 
-    // The proxy ignores an empty token file and keeps its revoked token, so the agent reports a deleted token, not an anonymous one.
+    // The proxy must ignore an empty token file and keep its revoked token. The agent then reports "ACL not found".
     fs::write(&file, "\n")?;
     let deleted = call(mesh.http, "DELETE", &format!("/v1/acl/token/{}", accessor(0)), "", ROOT);
     ensure!(deleted.status == 200, "{deleted:?}");

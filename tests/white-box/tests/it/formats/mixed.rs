@@ -165,7 +165,7 @@ fn an_older_agent_deletes_the_last_export_resource() -> Result<()> {
     for consumers in [json!([]), json!([{ "peer": "west" }])] {
         let body = json!({ "data": { "services": ["db"], "consumers": consumers } });
         assert_eq!(client.call("PUT", RESOURCE, &body.to_string()).status, 200);
-        // From a current agent, this write only rewrites the entry and keeps the resource. From an older agent, it deletes the resource.
+        // Write the entry without its export resource. A current agent's write keeps the resource, but an older agent's write deletes it.
         for (format, status) in [(Some(FORMAT), 200), (None, 404)] {
             let command = Command::ConfigEntrySet {
                 entry: Box::new(without.clone()),

@@ -21,7 +21,7 @@ impl Records for InBook<'_> {
     }
 }
 
-/// Checks an entry of each kind with every format 3 field set. Added fields are stored as JSON, so their names are part of the format.
+/// Checks an entry of each kind with every format 3 field set. Format 3 stores its new fields as JSON, so their names must not change.
 fn check_full_entries(book: &mut Book) -> anyhow::Result<()> {
     for kind in EntryKind::ALL {
         let entry =
