@@ -114,8 +114,9 @@ pub fn directory_size(path: &std::path::Path) -> Result<u64> {
     Ok(sum)
 }
 
-/// Bytes that all processes have written since boot to the device that holds `path`. The kernel's per-process counter is unsuitable,
-/// because it counts whole dirtied pages, however large.
+/// The bytes written since boot to the block device that holds `path`, by all processes.
+///
+/// The kernel's per-process counter overestimates, because it counts a whole page for each partial write.
 pub fn device_written(path: &std::path::Path) -> Result<u64> {
     let device = rustix::fs::stat(path)?.st_dev;
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));

@@ -19,7 +19,7 @@ use std::{
 const SERVERS: usize = 3;
 const AGENTS: usize = 63;
 const KILLED: usize = 5;
-/// Number of kill rounds for Praetor, unless `BENCH_KILLS` is set. Consul has its own count, because its rounds take much longer.
+/// How many times agents are killed when benchmarking Praetor, unless `BENCH_KILLS` is set. Consul is slower and gets fewer rounds.
 const KILLS: usize = 10;
 const CONSUL_KILLS: usize = 2;
 const LIMIT: Duration = Duration::from_secs(120);

@@ -66,7 +66,7 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
         if !is_draining {
             busy_until = now;
         } else if sent.iter().flatten().all(|at| now - *at > QUERY_TIMEOUT) {
-            // Exclude the wait for lost queries, during which the server was idle.
+            // Exclude the time spent waiting for lost queries from the measurement, because the server was idle then.
             clock.pass_at(busy_until)?;
             // Discard late responses, which would increase the number of outstanding queries.
             for s in &sockets {

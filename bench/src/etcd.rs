@@ -242,7 +242,7 @@ async fn drive(leader: SocketAddr, scenario: Scenario, length: Duration) -> Resu
     Ok(load::measured(latencies.concat(), 0, begin.elapsed()))
 }
 
-/// The equivalent of [`changes::run`], using a watch stream. Each stream message fits in one frame.
+/// Runs the [`changes::run`] benchmark against etcd's watch stream. Assumes that each gRPC message fits in one HTTP/2 frame.
 async fn watch(leader: SocketAddr, keys: u32, length: Duration) -> Result<Measured> {
     let (watcher, writer) = (Client::connect(leader).await?, Client::connect(leader).await?);
     let create_request = Some(KeyRange { key: "bench/".into(), range_end: "bench0".into() });
@@ -263,7 +263,7 @@ async fn watch(leader: SocketAddr, keys: u32, length: Duration) -> Result<Measur
     Ok(load::measured(latencies, bytes, begin.elapsed()))
 }
 
-/// Measures etcd, using the same figure names as the corresponding target.
+/// Runs a scenario against etcd. The results have the same names as those of the equivalent Praetor benchmark.
 pub fn run(program: &Path, scenario: Scenario, options: &Options) -> Result<Vec<Figure>> {
     let members = start(program, scenario.members)?;
     let cpu = || members.iter().map(|member| cpu::cpu_time(member.child.id())).sum::<Result<Duration>>();

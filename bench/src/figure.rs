@@ -10,12 +10,12 @@ pub struct Figure {
     pub more_is_better: bool,
 }
 
-/// A figure for which higher is better.
+/// Creates a measurement for which a higher value is better.
 pub fn more(name: &'static str, value: f64) -> Figure {
     Figure { name, value, more_is_better: true }
 }
 
-/// A figure for which lower is better.
+/// Creates a measurement for which a lower value is better.
 pub fn less(name: &'static str, value: f64) -> Figure {
     Figure { name, value, more_is_better: false }
 }

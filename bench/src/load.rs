@@ -74,7 +74,7 @@ pub fn measured(mut latencies_us: Vec<u32>, bytes: u64, took: Duration) -> Measu
     }
 }
 
-/// Rate, CPU time and latencies of a load.
+/// Returns the throughput, CPU time and latencies of a load test.
 pub fn figures(m: &Measured, cpu: Duration) -> Vec<Figure> {
     vec![
         more("per s", m.rate),
@@ -205,6 +205,6 @@ fn drive(
 
 fn send(c: &mut Conn, request: &[u8]) -> Result<()> {
     c.sent = Instant::now();
-    // A blocking write is fine. With one request in flight per connection, only a large request can block, and only until its server reads.
+    // A blocking write cannot deadlock here: the connection has no other request in flight, so the server is ready to read this one.
     c.stream.write_all(request).context("send")
 }

@@ -39,7 +39,7 @@ const LISTENERS: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
 const ROUTES: &str = "type.googleapis.com/envoy.config.route.v3.RouteConfiguration";
 const SECRETS: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
 
-/// The service that all proxies have as their upstream. `NEWCOMERS` are the successive addresses of an instance added to it later.
+/// The service that every proxy has as its upstream. The benchmark later adds an instance to it, at each address in `NEWCOMERS` in turn.
 const UPSTREAM: &str = "db";
 const NEWCOMERS: [&str; 5] = ["10.99.99.1", "10.99.99.2", "10.99.99.3", "10.99.99.4", "10.99.99.5"];
 
@@ -48,7 +48,7 @@ const NEWCOMERS: [&str; 5] = ["10.99.99.1", "10.99.99.2", "10.99.99.3", "10.99.9
 struct Received {
     /// Proxies that have received both endpoints and listeners.
     ready: AtomicUsize,
-    /// How many endpoint addresses of [`NEWCOMERS`] have arrived, summed over all proxies.
+    /// How many times, over all proxies, an address from [`NEWCOMERS`] has arrived in an endpoint update.
     newcomers: AtomicUsize,
     /// The number of xDS responses that contained listeners.
     listeners: AtomicUsize,
@@ -230,8 +230,8 @@ pub fn push_routes(agent: &Agent, changes: usize, change: impl Fn(usize) -> Resu
     Ok(())
 }
 
-/// Runs [`streams`] with 10,000 proxies. Consul is skipped, because it needs minutes. The CA's rate limit is off, because it would add 20
-/// s. Both this process and the agent need one file descriptor per proxy (`ulimit -n`).
+/// Runs [`streams`] with 10,000 proxies. Consul is skipped, because it needs minutes. The CA's signing rate limit is off, because it would
+/// add 20 s. Both this process and the agent need one file descriptor per proxy (`ulimit -n`).
 pub fn many_streams(program: &Path, options: &Options) -> Result<Vec<Figure>> {
     if program != options.ours {
         return Ok(Vec::new());
@@ -245,7 +245,7 @@ fn without_rate_limit() -> Value {
 
 /// Measures `n` proxies, one per service, that all have the same upstream.
 pub fn streams(program: &Path, options: &Options, n: usize) -> Result<Vec<Figure>> {
-    // When two builds take turns, disable the CA's rate limit. Its token bucket would refill during the other build's turn.
+    // When two builds are benchmarked alternately, disable the CA's rate limit: its token bucket would refill while the other build runs.
     let connect = if options.is_interleaved() { without_rate_limit() } else { json!({ "enabled": true }) };
     measure(program, n, n, &connect)
 }
@@ -266,7 +266,7 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
         agent.ready(LIMIT)?;
         Ok(agent)
     };
-    // Use an agent without services as the memory baseline, since Consul builds a proxy's state on registration and Praetor on connection.
+    // The memory baseline is an agent without services. Consul allocates a proxy's state at registration, which must be counted too.
     let empty = {
         let agent = start(&[])?;
         settle_below(&agent, IDLE_CPU)?;

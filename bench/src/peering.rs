@@ -93,9 +93,9 @@ pub fn sync(program: &Path, services: u64) -> Result<Vec<Figure>> {
     let mut latencies = Vec::new();
     for port in 9000..9000 + CHANGES {
         let index = http::index(importer.http, path)?;
-        // No server needs pausing, because each build's servers are idle while the other build is measured.
+        // Pause no servers (the empty list): each build's servers are idle anyway while the other build is measured.
         latencies.push(turns::timed(Vec::new(), || {
-            // Space the changes out, so that neither side's batching or rate limit is measured.
+            // Wait between changes, so that the latency does not include the servers' batching or rate limits.
             std::thread::sleep(Duration::from_millis(250));
             let begin = Instant::now();
             send(&exporter, "PUT", "/v1/catalog/register", &instance(0, services, port))?;

@@ -34,7 +34,7 @@ impl Rounds {
         self.0.push(result.unwrap_or_default());
     }
 
-    /// Measures a Praetor binary. Sets `Options::ours` to its path, which is how benchmarks tell Praetor from Consul.
+    /// Runs a benchmark against a Praetor binary. Benchmarks recognize Praetor by `Options::ours`, so that is set to `program`.
     fn praetor(&mut self, target: &Target, program: &Path, options: &Options) {
         let options = Options { ours: program.to_owned(), ..options.clone() };
         self.record(target, program, (target.run)(program, &options));
@@ -62,7 +62,7 @@ impl Rounds {
         }
     }
 
-    /// The value of a figure in each round.
+    /// The value of the measurement `name` in each round.
     fn values(&self, name: &str) -> impl Iterator<Item = Option<f64>> {
         self.0.iter().map(move |round| Some(round.iter().find(|figure| figure.name == name)?.value))
     }

@@ -21,7 +21,7 @@ use std::{
 
 /// A benchmark scenario.
 pub struct Target {
-    /// The ID. `--only` also accepts its first word.
+    /// The benchmark's ID. The `--only` flag accepts the whole ID or its first word.
     pub id: &'static str,
     /// The description.
     pub what: &'static str,

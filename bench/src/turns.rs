@@ -21,7 +21,7 @@ enum Phase {
     Timed,
 }
 
-/// The channels to the thread that benchmarks the other build. They close when that thread's scenario ends.
+/// The channels to the thread that benchmarks the other build. They close when that benchmark ends.
 struct Partner {
     resume: SyncSender<Phase>,
     paused: Receiver<Phase>,
@@ -49,7 +49,7 @@ pub fn alternate<T: Send>([first, second]: [T; 2], scenario: impl Fn(T) + Sync) 
     });
 }
 
-/// Lets the other scenario run until it yields or ends. Returns its phase, or `None` if it has ended.
+/// Lets the other build's benchmark run until it yields or ends. Returns the phase that it reached, or `None` if it has ended.
 fn pass() -> Result<Option<Phase>> {
     PARTNER.with_borrow(|partner| {
         let Some(other) = partner else { return Ok(None) };
@@ -69,8 +69,8 @@ fn set_paused(is_paused: bool) -> Result<()> {
     })
 }
 
-/// Runs `work` in turns with the other scenario's timed load. It starts once both are set up, and returns once both are done. The processes
-/// in `servers` are paused during the other scenario's turns.
+/// Runs the timed load `work`, alternating with the other build's timed load. It starts once both builds are ready, and returns once both
+/// are done. The processes in `servers` are paused while the other build runs.
 pub fn timed<T>(servers: Vec<u32>, work: impl FnOnce() -> Result<T>) -> Result<T> {
     SERVERS.set(servers);
     if pass()?.is_some() {
@@ -96,7 +96,7 @@ pub fn timed_call<T: Send>(server: u32, call: impl FnOnce() -> Result<T> + Send)
     })
 }
 
-/// Runs `work` while the other scenario stays paused. For loads so large that the machine cannot hold two at once.
+/// Runs `work` while the other build's benchmark stays paused. Use it for loads so large that the machine cannot hold two at once.
 pub fn exclusive<T>(work: impl FnOnce() -> T) -> T {
     let partner = PARTNER.take();
     let result = work();
@@ -104,7 +104,7 @@ pub fn exclusive<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// A clock for one load that excludes the other scenario's turns.
+/// A clock that runs only during this build's turns (time slices), and stops during the other build's.
 pub struct Clock {
     earlier_turns: Duration,
     turn_began: Instant,
@@ -121,12 +121,12 @@ impl Clock {
         self.at(Instant::now())
     }
 
-    /// The total length of all turns up to `now`, an instant in the current turn.
+    /// The total time that this build has run up to `now`, which must lie in its current turn.
     pub fn at(&self, now: Instant) -> Duration {
         self.earlier_turns + (now - self.turn_began)
     }
 
-    /// Whether the turn is over. The load must then wait for its outstanding responses and call [`Self::pass`].
+    /// Whether this build's time slice is over. The load generator must then wait for outstanding responses and call [`Self::pass`].
     pub fn is_turn_over(&self) -> bool {
         PHASE.get() == Phase::Timed && self.turn_began.elapsed() >= TURN
     }
@@ -145,7 +145,7 @@ impl Clock {
         self.pass_at(self.elapsed())
     }
 
-    /// Waits for the next turn, and rewinds the clock to `elapsed`.
+    /// Yields to the other build. When this build resumes, its clock continues from `elapsed`.
     pub fn pass_at(&mut self, elapsed: Duration) -> Result<()> {
         self.earlier_turns = elapsed;
         pass()?;

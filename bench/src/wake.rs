@@ -1,4 +1,4 @@
-//! Targets T7 and T8: many blocking queries wait for one change.
+//! Benchmarks T7 and T8: many blocking queries wait for one change.
 
 use crate::{
     cluster::servers,

@@ -64,11 +64,11 @@ fn why(tried: Result<()>) -> Option<String> {
 pub enum Attempt {
     /// The attack ran.
     Done(Box<Outcomes>),
-    /// This machine or binary does not support the attack, for the given reason.
+    /// This machine or binary does not support the nemeses of the test, for the given reason.
     Skipped(String),
 }
 
-/// Starts servers, attacks them and cleans up. `keep` preserves their directory and the history.
+/// Starts servers, runs the workload while injecting faults, and cleans up. `keep` preserves the servers' directory and the history.
 ///
 /// # Errors
 /// The servers do not start or do not become healthy before the first fault, or the attack panics.
@@ -89,7 +89,7 @@ pub fn attack(
         run(cluster, workload, mix, plan, keep.then_some(&*setup.dir), interrupted)
     });
     if !keep {
-        // Free the space for the next run. Leftovers are removed with the parent directory.
+        // Delete the servers' data to free disk space for the next run. If that fails, it is deleted later with the parent directory.
         let _ = std::fs::remove_dir_all(&setup.dir);
     }
     outcomes.map(|o| Attempt::Done(Box::new(o)))
@@ -104,7 +104,7 @@ pub(crate) fn with_cluster<T: Send>(
 ) -> Result<T> {
     std::fs::create_dir_all(&setup.dir)?;
     let cluster = Cluster::new(setup, settings)?;
-    // Run in a separate thread, which enters the clients' network namespace to reach the servers and lives as long as the cluster.
+    // Use a separate thread, because it must enter the clients' network namespace to reach the servers.
     let done = std::thread::scope(|scope| {
         let work = || {
             if let Some(net) = &cluster.net {

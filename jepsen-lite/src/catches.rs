@@ -1,4 +1,4 @@
-//! Maps each deliberate bug (`Fault`) to the attack that is known to detect it.
+//! Maps each deliberate bug (`Fault`) to the workload and nemesis, or the scenario, that is known to detect it.
 
 use crate::scenario::Scenario;
 use faults::Fault;

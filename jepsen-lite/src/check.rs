@@ -25,8 +25,9 @@ pub trait Model {
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
     /// Whether `op` never changes the state. Removing such an operation keeps a linearizable history linearizable.
     fn is_read(&self, op: &Self::Op) -> bool;
-    /// Returns the values ("subjects") that `op` involves, or nothing if the model does not support projection. Projecting a linearizable
-    /// history onto some of its subjects with [`Model::about`] must leave it linearizable.
+    /// Returns the values that `op` involves, called its subjects, or nothing if the model does not support projection.
+    ///
+    /// [`Model::about`] projects a history onto some subjects. The projection of a linearizable history must be linearizable too.
     fn subjects(&self, _op: &Self::Op) -> Vec<u64> {
         Vec::new()
     }

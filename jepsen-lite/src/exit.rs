@@ -7,9 +7,9 @@ pub enum Conclusion {
     Passed,
     /// A guarantee was violated.
     Violation,
-    /// The task failed for another reason, or the checker was undecided.
+    /// The test failed for a reason other than a violation, or the checker could not reach a verdict.
     Inconclusive,
-    /// This machine or binary does not support the task.
+    /// This machine or binary does not support the test.
     Skipped,
     /// The task was interrupted.
     Interrupted,

@@ -27,7 +27,7 @@ use std::{
 /// Set by Ctrl-C and SIGTERM.
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// How long a scenario watches for each possible violation when it runs against a deliberate bug.
+/// When a scenario runs against a deliberate bug, how long it waits for each possible violation to appear.
 const OBSERVE: Duration = Duration::from_secs(10);
 
 /// Injects faults into real servers and checks the clients' history.
@@ -276,7 +276,7 @@ fn is_ours(binary: &Path) -> Result<bool> {
     Ok(String::from_utf8_lossy(&out.stdout).contains("Praetor"))
 }
 
-/// Whether a binary was built with the deliberate bugs. Only such a build rejects an unknown fault name.
+/// Whether a binary was built with the deliberate bugs. The test passes an unknown bug name, which only such a build rejects.
 fn has_faults(binary: &Path) -> Result<bool> {
     let out = Command::new(binary).arg("version").env("PRAETOR_FAULT", "?").output();
     Ok(!out.with_context(|| binary.display().to_string())?.status.success())
@@ -369,7 +369,7 @@ fn upgrades(from: &Path, to: Option<&Path>, orders: usize, keep: bool, verbose: 
                 rows.iter().for_each(|row| println!("{}", upgrade::text(row)));
                 conclusions.extend(rows.iter().map(upgrade::Row::conclusion));
             }
-            // The interruption cut short the wait for the agents, so this is not a failure.
+            // Ctrl-C cut short the wait for the agents, so this error is not a test failure.
             Err(_) if interrupted() => break,
             Err(e) => return Err(e),
         }
@@ -538,7 +538,7 @@ fn sweep(flags: &Flags) -> Result<u8> {
                         println!("{:<9} {nemesis:<11} unsupported: {why}", workload.name());
                         conclusions.push(Conclusion::Skipped);
                     }
-                    // The interruption cut short the wait for the servers, so this is not a failure.
+                    // Ctrl-C cut short the wait for the servers, so this error is not a test failure.
                     Err(_) if interrupted() => break,
                     Err(e) => return Err(e),
                 }

@@ -198,8 +198,10 @@ impl Model for Register {
         }
     }
 
-    /// Keeps the operations on the values in `kept`. This is sound because each value is written once, so a kept read still directly
-    /// follows its write. A CAS whose old value is dropped becomes a plain write. Absence counts as a value that several calls may write.
+    /// Projects the history onto the values in `kept`.
+    ///
+    /// This is sound because each value is written only once, so a remaining read still directly follows its write. A CAS whose old value
+    /// is dropped becomes a plain write. An absent key is treated as one more value.
     fn about(&self, op: &Op, kept: &BTreeSet<u64>) -> Option<Op> {
         let keeps = |value: Option<u64>| kept.contains(&subject(value));
         match op {
@@ -218,7 +220,7 @@ impl Model for Register {
     }
 }
 
-/// The projection subject that stands for an absent key.
+/// The value that stands for an absent key when a history is projected.
 const NOTHING: u64 = 0;
 
 fn subject(value: Option<u64>) -> u64 {

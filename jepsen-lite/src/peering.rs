@@ -45,7 +45,7 @@ const FAULTS: [Fault; 6] = [
     Fault::IsolateDialerLeader,
 ];
 
-/// One of the two clusters. Each uses the peer name `other` for its peer.
+/// One of the two peered clusters. Each of them refers to its peer by the name `other`.
 struct Side<'a> {
     cluster: &'a Cluster,
     servers: Range<usize>,
@@ -242,7 +242,8 @@ fn rounds(
         if stop() || (round >= FAULTS.len() && Instant::now() > end) {
             break;
         }
-        // Start writing first, so that the fault hits a busy stream. Stop before healing, so that no later update masks a lost one.
+        // Start writing before the fault, so that it hits a busy peering stream. Stop before healing, so that no later update hides a lost
+        // one.
         write(&sides, Duration::from_millis(500), &mut rng)?;
         inject(fault, net, &sides)?;
         let writes = write(&sides, Duration::from_secs(4), &mut rng)?;

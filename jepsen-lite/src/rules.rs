@@ -60,8 +60,9 @@ pub fn versions(calls: &[Call<Op>]) -> Option<Finding> {
     None
 }
 
-/// Returns the scope within which a read must be monotonic. That is the whole cluster for a linearizable read, and otherwise one run of one
-/// server process. `None` if unknown.
+/// Returns the group of reads among which indexes must not decrease, or `None` if it is unknown.
+///
+/// Linearizable reads form one group for the whole cluster. Other reads are grouped by server process.
 fn monotonic_scope(call: &Call<Op>) -> Option<(Option<usize>, u32)> {
     let (linear, epoch) = match &call.op {
         Op::Read { mode, epoch, .. } => (*mode == Mode::Linear, *epoch),
@@ -89,7 +90,7 @@ pub fn versions_grow(calls: &[Call<Op>]) -> Option<Finding> {
     })
 }
 
-/// Checks that `number` never decreases within the scope of each read.
+/// Checks that the value that `number` extracts from each read never decreases within a `monotonic_scope`.
 fn grows(calls: &[Call<Op>], name: &str, number: fn(&Op) -> Option<u64>) -> Option<Finding> {
     let mut groups = BTreeMap::<_, Vec<(u64, &Call<Op>)>>::new();
     for call in ok(calls) {

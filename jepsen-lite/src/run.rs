@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Workload clients per server. Two federated datacenters share the total that one datacenter would get.
+/// The number of workload clients per server. With two datacenters, the total is the same as with one.
 const CLIENTS: usize = 2;
 /// The timeout of the final reads: a base, plus an allowance per key.
 const LAST_READS: Duration = Duration::from_secs(30);
@@ -67,7 +67,7 @@ pub struct Outcomes {
     pub failed: usize,
     /// The longest time without an acknowledged write.
     pub gap: Duration,
-    /// The time from the end of the attack until all servers were healthy.
+    /// The time from the end of fault injection until all servers were healthy.
     pub recovery: Duration,
     /// Violations found in the history.
     pub broken: Vec<Violation>,
@@ -135,10 +135,10 @@ pub(crate) fn is_write(op: &Op) -> bool {
     )
 }
 
-/// Runs a workload and an attack against a running cluster.
+/// Runs a workload against a running cluster while the nemeses in `mix` inject faults.
 ///
 /// # Errors
-/// The attack or the workload cannot be run. Violations are returned in the result.
+/// A nemesis or the workload cannot be run. Violations are returned in the result.
 pub fn run(
     cluster: &Cluster,
     workload: &dyn Workload,
@@ -273,7 +273,7 @@ pub fn run(
         undecided: checked.undecided.len(),
         findings,
         failures,
-        // Evaluated last, so that an interrupted run never counts as passed.
+        // Check for Ctrl-C last, so that a run that is interrupted at any point never counts as passed.
         interrupted: interrupted(),
         events: events.into_inner(),
     })

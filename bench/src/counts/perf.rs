@@ -52,12 +52,12 @@ impl Stat {
 
 impl Drop for Stat {
     fn drop(&mut self) {
-        // `wait` closes stdin first, which makes `cat` and perf exit.
+        // `wait` closes the child's stdin first, which makes `cat` exit, and then perf.
         let _ = self.child.wait();
     }
 }
 
-/// Parses the count of exactly `event`. Without privileges, perf counts only user mode under another event name, which does not match.
+/// Parses the count of `event`. An unprivileged perf counts only user mode, under a modified event name; that count is ignored.
 fn count(output: &str, event: &str) -> Option<f64> {
     output.lines().find_map(|line| match line.split(';').collect::<Vec<_>>()[..] {
         [count, _unit, name, ..] if name == event => count.parse().ok(),

@@ -44,7 +44,7 @@ impl Catalog {
         for row in rows {
             let node = node_of(row)?;
             if !node.is_client() {
-                // Skip servers, because autopilot deregisters a killed one. The logs show if a live server is declared failed.
+                // Skip servers, because autopilot deregisters a killed server. Their failures are checked in the logs instead.
                 continue;
             }
             let what = match row["CheckID"].as_str() {

@@ -13,7 +13,7 @@ pub const CHECK_TARGET: &str = "127.0.0.1:9000";
 pub const GATEWAY_PORT: u16 = 8443;
 /// The servers of the primary datacenter.
 pub const SERVERS: [Node; 3] = [Node::Server(0), Node::Server(1), Node::Server(2)];
-/// The client that serves DNS and the mesh gateway in the primary datacenter. It is never killed.
+/// The client agent that serves DNS and hosts the mesh gateway in the primary datacenter. The benchmark never kills it.
 pub const ENTRY: Node = Node::Client(0);
 /// Number of services per client.
 const SERVICES: usize = 10;

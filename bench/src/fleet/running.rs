@@ -44,7 +44,7 @@ pub struct Fleet {
     gateways: Vec<Child>,
     phase: String,
     began: Instant,
-    /// The running agents' CPU times at the last progress message, and when that message was printed.
+    /// Each running agent's CPU time when the last progress message was printed, and the time of that message.
     cpu: (BTreeMap<u32, Duration>, Instant),
 }
 

@@ -280,7 +280,7 @@ impl Client {
                 self.read(Query::Acl(AclQuery::Resolve), options).await.map(drop)
             }
             Chore::CheckOutput => {
-                // Avoid slot 0, which the measured changes use.
+                // Do not use the node's first service (slot 0), because the latency measurement changes its check.
                 let output = format!("HTTP GET /health: 200 OK in {} us", rand::random::<u16>());
                 let check = self.check(rand::random_range(1..SERVICES), "passing", output.into());
                 self.write(self.registration(None, check)).await

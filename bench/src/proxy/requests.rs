@@ -36,7 +36,7 @@ const IDLE: Row = row("memory", Protocol::Http1, 1 << 10, 1000);
 const UPSTREAMS: u16 = 1000;
 const WARM_UP: Duration = Duration::from_millis(300);
 
-/// The values of one figure, indexed by program and round.
+/// The values of one measurement, indexed by proxy program and then by round.
 #[derive(Clone)]
 struct Figure(Vec<Vec<f64>>);
 

@@ -176,8 +176,8 @@ impl Mesh {
 }
 
 fn start_haproxy(haproxy: &Path, dir: &Path, name: &str, section: &str) -> Result<Process> {
-    // Raise HAProxy's pool limits. By default it stops reusing upstream connections at a quarter of its descriptors, and handshakes per
-    // request.
+    // Raise HAProxy's connection pool limits. By default, once it uses a quarter of its file descriptors, it stops reusing upstream
+    // connections and does a TLS handshake for each request.
     const COMMON: &str = "global\nnbthread 1\nmaxconn 2100\ntune.pool-low-fd-ratio 90\ntune.pool-high-fd-ratio 90\n\
                           defaults\nmode http\nhttp-reuse always\n\
                           timeout connect 5s\ntimeout client 1h\ntimeout server 1h\nlisten sidecar\n";

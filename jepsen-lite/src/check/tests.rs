@@ -41,7 +41,7 @@ fn textbook_register_histories() {
     bad(&[first.clone(), call(0, cas(2, true), 2, 9), call(1, cas(3, true), 3, 8)]);
     ok(&[first.clone(), call(0, cas(2, true), 2, 9), call(1, cas(3, false), 3, 8)]);
     bad(&[first, call(1, cas(3, false), 3, 8)]);
-    // A transactional read of a value and its copy is never torn.
+    // A transaction that reads a key and its duplicate must see the same value in both.
     let pair = |value, copy| Op::Pair { value, copy };
     bad(&[call(0, write(1), 0, 9), call(1, pair(Some(1), None), 1, 8)]);
     ok(&[call(0, write(1), 0, 9), call(1, pair(Some(1), Some(1)), 1, 8)]);
@@ -57,7 +57,7 @@ fn locks_have_one_holder_and_growing_tokens() {
     ok(&[first.clone(), call(1, acquire(2, false), 2, 3)]);
     let release = call(0, Op::Release { session: 1, done: true }, 4, 5);
     ok(&[first.clone(), release.clone(), call(1, acquire(2, true), 4, 6)]);
-    // The second holder's fencing token is 2, and the first holder's guarded writes are then rejected.
+    // The second lock holder gets fencing token 2. From then on, writes that require the first holder's lock are rejected.
     let holder = |session, token| Op::Holder { session, token };
     let second = call(1, acquire(2, true), 6, 7);
     let begin = [first.clone(), release, second];

@@ -18,7 +18,7 @@ pub struct Disk(PathBuf);
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Unmount lazily in case it is still in use. `mount` lists any leftovers.
+        // If the file system is still in use, fall back to a lazy unmount.
         let path = self.0.display().to_string();
         let _ = run("umount", &[&path]).or_else(|_| run("umount", &["-l", &path]));
     }

@@ -2,7 +2,7 @@
 
 /// Maximum number of lines reported per log.
 const LINES_MAX: usize = 3;
-/// The openraft modules that compare logs and votes. They panic when a server's log conflicts with what the cluster has decided.
+/// The openraft modules that compare logs and votes. They panic when a server's log conflicts with committed entries.
 const CONSENSUS_MODULES: [&str; 4] = ["/engine/", "/progress/", "/proposer/", "/raft_state/"];
 
 /// Returns the lines that report a panic.

@@ -126,7 +126,7 @@ struct Layout {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Kill the agents before their disks and namespaces are dropped.
+        // Kill the agents before their disks and network namespaces are removed.
         self.agents().for_each(Server::kill);
     }
 }

@@ -20,7 +20,7 @@ use std::{
 
 const STEP: Duration = Duration::from_millis(20);
 
-/// A child that has not been reaped, so its PID is not reused.
+/// A child process that has not been reaped yet, so its PID cannot have been reused.
 pub(super) struct Process {
     child: Child,
     pid: Pid,
@@ -107,7 +107,7 @@ impl Server {
     pub fn wait_end(&self, limit: Duration) -> Option<ExitStatus> {
         let begin = Instant::now();
         loop {
-            // Lock for one poll only, because other nemeses need the lock during the wait.
+            // Hold the process lock for a single poll at a time, because other nemeses need it while this one waits.
             let mut process = self.process.lock();
             if let Some(status) = process.as_mut()?.child.ended() {
                 *process = None;
@@ -122,7 +122,8 @@ impl Server {
         }
     }
 
-    /// Sets the soft file descriptor limit and returns the previous limit. Returns `None` if the process of `epoch` has exited.
+    /// Sets the agent's soft file descriptor limit, and returns the previous limit. Returns `None` if the run identified by `epoch` has
+    /// ended.
     pub fn limit_descriptors(&self, epoch: u32, limit: u64) -> Option<u64> {
         let process = self.process.lock();
         let pid = process.as_ref().filter(|_| self.epoch() == Some(epoch))?.pid;

@@ -1,4 +1,4 @@
-//! Runs the nemeses of a mix, each on its own thread and schedule, so that their faults overlap.
+//! Runs a set of nemeses (fault injectors), each on its own thread and schedule, so that their faults overlap.
 
 use super::{Mix, Nemesis, injector::Injector, pause, processes::Processes, progress, replay::Replay};
 use crate::{cluster::Cluster, net::Net, run::Plan};
@@ -82,14 +82,17 @@ impl<'a> Attack<'a> {
         }
     }
 
-    /// Returns the run's nemesis if there is exactly one. Nemesis-specific checks run only then, because another fault could explain a lack
-    /// of progress or reset the metrics.
+    /// Returns the run's nemesis if there is exactly one.
+    ///
+    /// Checks that are specific to a nemesis run only in that case, because a second fault could stall the cluster or reset its metrics.
     fn alone(&self) -> Option<Nemesis> {
         self.mix.kinds().next().filter(|_| self.mix.kinds().len() == 1)
     }
 
-    /// Runs the nemesis's liveness check, if any, and returns a success message. Call it before the workload, whose snapshots would compact
-    /// the log that the check makes a follower catch up on.
+    /// Runs the nemesis's liveness check, if any, and returns a success message.
+    ///
+    /// Call it before the workload starts. The check makes a follower catch up from the Raft log, which the workload would cause to be
+    /// compacted.
     ///
     /// # Errors
     /// The check cannot be set up.

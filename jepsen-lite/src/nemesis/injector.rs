@@ -274,7 +274,8 @@ impl<'a> Injector<'a> {
         let victim = self.leader_or_any();
         let server = &self.cluster.servers[victim];
         let (epoch, open) = (serving(server)?, server.usage().ok()?.descriptors);
-        // The limit applies to descriptor numbers, not to their count. With a limit of 3, even closing a descriptor frees none for reuse.
+        // `RLIMIT_NOFILE` bounds the highest descriptor number, so with a limit of 3 nothing can be opened even after a descriptor is
+        // closed.
         let limit = if self.round % 4 < 2 { 3 } else { open + 2 };
         self.limited = Some((victim, epoch, server.limit_descriptors(epoch, limit)?));
         Some(format!("limit of {limit} descriptors for {}, which has {open} open", server.name))
@@ -301,7 +302,8 @@ impl<'a> Injector<'a> {
         if let Some(what) = wrong {
             self.processes.report(format!("{} was asked to leave and {what}", server.name));
         }
-        // Wipe only a removed server. If another fault kept it in the Raft configuration, the quorum may need its data.
+        // Wipe the server's data only if it has left the Raft configuration. If another fault prevented that, the quorum may still need the
+        // data.
         let empty = self.round % 2 == 1 && self.is_removed(victim);
         if empty {
             server.wipe()?;
@@ -319,7 +321,7 @@ impl<'a> Injector<'a> {
                 let Ok((Some(configuration), _)) = read else { return false };
                 configuration["Servers"].as_array().is_some_and(|all| all.iter().all(|s| s["Node"] != **name))
             };
-            // A successful write proves that the Raft configuration is committed, so check for the server's absence again afterwards.
+            // Check again after a write, because only a successful write proves that the configuration without this server is committed.
             is_absent(&mut client)
                 && matches!(client.send("PUT", "/v1/kv/jepsen/left", name).done(), Done::Yes(_))
                 && is_absent(&mut client)

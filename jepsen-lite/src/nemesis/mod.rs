@@ -1,7 +1,7 @@
 //! Fault injection and healing.
 //!
-//! A `Mix` names the nemeses of a run. `attack` runs each on its own schedule, `injector` injects and heals one kind of fault,
-//! `processes` keeps them from starting or stopping each other's servers, and `progress` checks liveness under a slow disk or link.
+//! A `Mix` names the nemeses of a run, and `attack` runs each on its own schedule. `injector` injects and heals one kind of fault.
+//! `processes` stops two nemeses from controlling the same server. `progress` checks liveness with a slow disk or link.
 
 mod attack;
 mod injector;

@@ -28,7 +28,7 @@ impl<'a> Processes<'a> {
     /// Claims server `n` for the calling nemesis. Returns false if another nemesis has claimed it.
     pub(super) fn claim(&self, n: usize) -> bool {
         let mut state = self.state.lock();
-        // Reap first, so that an earlier exit is not attributed to this fault.
+        // Collect exited servers first, so that an earlier crash is not attributed to this nemesis's fault.
         self.reap(&mut state);
         state.claimed.insert(n)
     }

@@ -48,7 +48,7 @@ impl<'a> Replay<'a> {
     /// Returns a violation if no server rejected the replayed packets.
     pub(super) fn finding(&self, stop: &dyn Fn() -> bool) -> Option<String> {
         let repeated = self.cluster.net.as_ref()?.switch.repeated();
-        // Wait, because metrics cover the last complete 10 s interval.
+        // Poll for up to 15 s, because the metrics endpoint reports only the last complete 10 s interval.
         let begin = Instant::now();
         while !self.is_rejected() && begin.elapsed() < Duration::from_secs(15) && !stop() {
             pause(Duration::from_secs(1), stop);

@@ -59,7 +59,7 @@ fn change(stage: &Stage<'_>, watchers: &[Watcher<'_>], n: usize, value: u64) -> 
     Ok(seen.err().map(|late| late.to_string()))
 }
 
-/// Silences each server in turn, since it is unknown which one a client agent uses.
+/// Drops all packets of each server in turn, because the test does not know which server a client agent is connected to.
 fn rounds(stage: &Stage<'_>, watchers: &[Watcher<'_>]) -> Result<Verdict> {
     let cluster = stage.cluster;
     for (silent, value) in (0..SERVERS).zip((1..).step_by(2)) {

@@ -20,9 +20,9 @@ pub(super) struct Entry {
     pub(super) query: &'static str,
 }
 
-/// The config entries to rewrite in a mixed-version cluster, each with the storage format whose test data includes it.
+/// The config entries that are rewritten while old and new releases run together, each with the storage format that introduced it.
 ///
-/// This omits `terminating-gateway` entries, and `exported-services` entries with resources, because writing them would prevent a rollback.
+/// It omits `terminating-gateway` entries, and `exported-services` entries with resources, because writing them would prevent a rollback.
 const REWRITTEN: [(u8, Entry); 15] = {
     const fn entry(kind: &'static str, name: &'static str, query: &'static str) -> Entry {
         Entry { kind, name, query }
@@ -54,7 +54,7 @@ pub(super) fn store(cluster: &Cluster, format: u8) -> Result<()> {
     stored::store(client, AGENT).context("agent.txt")
 }
 
-/// The old release's responses, updated with the test's later changes.
+/// The responses that the agents must return: those recorded from the old release, plus the changes that the test makes later.
 pub(super) struct Expected<'a> {
     cluster: &'a Cluster,
     format: u8,
@@ -128,7 +128,7 @@ impl<'a> Expected<'a> {
         Ok(())
     }
 
-    /// Checks that a client agent returns the servers' data. For entries whose name equals `reduced`, only the name is compared.
+    /// Checks that a client agent returns the same config entries as the servers. For an entry named `reduced`, it compares only the name.
     pub(super) fn check_through(&self, client: &Server, reduced: &str) -> Result<()> {
         let mut answers = self.servers.clone();
         let rows = answers.values_mut().filter_map(|response| response.body.as_array_mut()).flatten();

@@ -1,8 +1,8 @@
 //! Tests rolling upgrades and rollbacks under load.
 //!
 //! `leg` moves all agents from one binary to another, and `row` reports the result. `release` identifies a binary, and `data` stores and
-//! compares test data. `traffic` calls the `echo` service through the proxies that `mesh` runs. The last stage, `tagged`, writes the format
-//! 4 entries of `tagged_entries`.
+//! compares test data. `traffic` calls the `echo` service through the proxies that `mesh` runs. `tagged` is the last stage, which writes
+//! config entries that need storage format 4.
 
 mod data;
 mod echo;

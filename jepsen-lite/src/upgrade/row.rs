@@ -19,7 +19,7 @@ pub struct Row {
     pub order: String,
     /// Writes that were acknowledged.
     pub writes: usize,
-    /// The number of mesh calls made by the allowed and the denied caller.
+    /// The number of calls through the mesh, by both the allowed and the denied service.
     pub calls: usize,
     /// The longest time without an acknowledged write.
     pub pause: Duration,

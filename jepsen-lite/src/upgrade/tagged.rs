@@ -22,7 +22,7 @@ use std::{
 const FORMAT: u8 = 4;
 const ALL_NAMESPACES: &str = "/v1/config/service-intentions/*?ns=*";
 
-/// Runs the stage. It makes a rollback impossible, and may leave a server stopped.
+/// Upgrades the servers and writes storage format 4. This makes a rollback impossible, and may leave a server stopped.
 pub(super) fn run(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>) -> Result<Row> {
     let mut row = leg.under_load(expected, |expected, _, row| write_and_check(leg, plan, expected, row))?;
     if row.passed() && !plan.from.has_format_4 {

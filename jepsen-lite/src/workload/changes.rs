@@ -1,8 +1,7 @@
-//! Tests change queries. Clients maintain a replica of a KV prefix or a service by querying varying servers, and compare it with a full
-//! listing.
+//! Tests change queries. Each client builds a replica of a KV prefix or a service from the changes that different servers report.
 //!
-//! Suppose that a replica reaches index `R`, and a later listing has an index of at most `R`. The two must then be equal. Both are recorded
-//! under the same index, so that [`rules::contents`] compares them.
+//! A replica at index `R` must equal any later full listing whose index is at most `R`. Both are recorded under the same index, so that
+//! [`rules::contents`] compares them.
 
 use super::{Checked, Worker, Workload, interface::check_rules, worker};
 use crate::{
@@ -114,7 +113,7 @@ impl Listing {
             Err(why) => (list(Vec::new(), 0, 0), Outcome::Fail, why),
         });
         if let ((Op::List { index, .. }, Outcome::Ok, _), Some(call)) = (listed, worker.calls.last()) {
-            // Record the replica even if the listing is newer: another client may have a listing at the replica's index.
+            // Record the replica even if this client's listing is newer, because it can still be compared with another client's listing.
             let op = list(replica.rows.clone().into_iter().collect(), index.min(replica.index), after);
             worker.calls.push(Call { op, note: format!("the replica at {}", replica.index), ..call.clone() });
         }

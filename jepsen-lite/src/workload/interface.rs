@@ -23,7 +23,7 @@ pub trait Workload: Sync {
     fn is_global(&self) -> bool {
         false
     }
-    /// Sets up the workload once, before the attack.
+    /// Sets up the workload once, before any fault is injected.
     ///
     /// # Errors
     /// The servers reject the setup.

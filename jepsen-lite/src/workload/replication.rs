@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, time::Instant};
 
 /// The number of objects of each kind that the clients aim for.
 const OBJECTS: usize = 8;
-/// The primary datacenter. History keys have the form `KIND@LOCATION`: writes use this location, and final listings use their own.
+/// The primary datacenter. History keys have the form `KIND@LOCATION`, and writes are recorded with this datacenter as the location.
 const PRIMARY: &str = "dc1";
 const FINAL: &str = "final";
 

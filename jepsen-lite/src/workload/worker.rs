@@ -74,8 +74,8 @@ pub struct Worker<'a> {
     /// The random number generator.
     pub rng: SmallRng,
     client: Client,
-    /// Set during the final reads, and returns whether time is up. Until then, a failed request is retried once. After that, nothing is
-    /// sent.
+    /// During the final reads, a callback that returns whether their time is up. Before then a failed request is retried once; afterwards
+    /// none is sent.
     pub over: Option<&'a dyn Fn() -> bool>,
     /// The client's history.
     pub calls: Vec<Call<Op>>,
@@ -185,7 +185,7 @@ impl<'a> Worker<'a> {
         (op, outcome, note)
     }
 
-    /// Records an operation that has no request.
+    /// Records in the history an operation for which no request is sent, such as a session's expiry.
     pub fn note(&mut self, key: &str, op: Op, start: u64) {
         let (client, server) = (self.id, self.server);
         let (key, outcome, note) = (key.to_owned(), Outcome::Info, String::new());

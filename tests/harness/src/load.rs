@@ -8,7 +8,7 @@ const DEPLOYMENTS_MAX: usize = 2;
 static RUNNING: Mutex<usize> = Mutex::new(0);
 static ENDED: Condvar = Condvar::new();
 
-/// Permission to run an expensive test, until it is dropped.
+/// A permit to run an expensive test. Dropping it releases the permit.
 #[must_use]
 #[derive(Debug)]
 pub struct Permit(usize);

@@ -99,7 +99,7 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
     ensure!(client.log().contains("cannot use the persisted settings"));
     ensure!(read_json(&file)?["Config"]["ACL"]["Tokens"]["Agent"] == agent_token);
 
-    // A new SAN triggers a certificate renewal, for which the agent token is enough.
+    // Adding a SAN makes the client renew its certificate. It authenticates with its agent token, because the intro token is gone.
     client.kill();
     fs::remove_file(&token_file)?;
     configure(client, r#"auto_config { dns_sans = ["new.example"] }"#);

@@ -45,7 +45,7 @@ fn a_join_between_two_clusters_is_refused_logged_and_counted_on_both_sides() -> 
         wait_for("an ID", || cluster_id(to))?;
         let answer = from.call("PUT", &format!("/v1/agent/join/{}", to.gossip()), "");
         ensure!(answer.status == 500 && answer.body.contains("another cluster"), "{answer:?}");
-        // Poll both agents in one loop. Each shows the counter for only one metrics interval, and their intervals are not aligned.
+        // Poll both agents in one loop, because each reports the refusal counter for only one metrics interval, at different times.
         let mut uncounted = vec![from, to];
         wait_for("the refusal in the metrics", || {
             uncounted.retain(|node| {

@@ -36,8 +36,8 @@ fn lives(node: &Node, id: &str) -> Option<bool> {
     Some(!node.get(&format!("/v1/session/info/{id}?consistent"))?.as_array()?.is_empty())
 }
 
-/// A session ends twice its TTL after the last renewal, or when its node fails, but not earlier. Its lock becomes free after the
-/// lock-delay.
+/// A session expires at twice its TTL after the last renewal, or when its node fails, and never earlier. Its lock is then free once the
+/// lock-delay has passed.
 #[test]
 fn sessions_end_in_time_and_with_their_node() -> Result<()> {
     let mut cluster = cluster(3, 1)?;
@@ -288,7 +288,7 @@ fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
     let end = now() + FLOOD;
     let (served, refused) = (AtomicU32::new(0), AtomicU32::new(0));
     let is_flooded = || refused.load(Relaxed) > served.load(Relaxed) / 10;
-    // On a busy host the clients may stay below the servers' limits for a while, so extend the run until a limit is exceeded.
+    // On a busy host the clients may be too slow to overload the servers at first, so keep going until a server's limit is exceeded.
     let should_continue = || now() < end || (!is_flooded() && now() < end + FLOOD * 20);
     let client = |node: &Node, method: &str| -> Result<()> {
         while should_continue() {
@@ -362,7 +362,7 @@ fn a_prepared_query_fails_over_to_a_partition_only_if_it_exports_the_service() -
     Ok(())
 }
 
-/// A session depends on `serfHealth` in addition to its `Checks`, unless its node has no such check because it has no agent.
+/// A session depends on `serfHealth` in addition to its `Checks`. The exception is an external node, which has no `serfHealth` check.
 #[test]
 fn a_session_with_checks_depends_on_gossip_where_it_can() -> Result<()> {
     let cluster = cluster(3, 0)?;

@@ -218,8 +218,8 @@ fn shared(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Runs a failing transaction that renames a node, which drops the node's services. Its errors must include the later operation that adds a
-/// check to a dropped service.
+/// Runs a transaction that renames a node, which drops the node's services, and then adds a check to one of those services. The response
+/// must report that second operation as an error.
 fn failing_rename(agent: &Process, query: &str) -> Result<()> {
     let id = "b0000000-0000-4000-8000-000000000001";
     let node = json!({ "Datacenter": "dc2", "Node": "old", "ID": id, "Address": "10.9.9.7", "Service": { "Service": "moved" } });

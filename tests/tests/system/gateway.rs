@@ -416,12 +416,12 @@ fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
     let old = Gateway::start(&agent, &[&socket])?;
     let name = moves_to(&agent, &old, "one")?;
 
-    // Simulate an agent that serves cached reads, but cannot build the gateway's proxy configuration (its "plan").
+    // Simulate an agent that still serves cached reads, but fails requests for the gateway's proxy configuration.
     let cut_off = TcpListener::bind("127.0.0.1:0")?;
     let address = format!("-http-addr={}", cut_off.local_addr()?);
     let _new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &address])?;
     let mut refused_plans = 0;
-    // With backoff, 8 retries take longer than a gateway waits for its configuration when it is not replacing another process.
+    // Refuse 8 requests for the configuration. With backoff, this outlasts the time that a gateway waits for it in a normal start.
     while refused_plans < 8 {
         let mut stream = cut_off.accept()?.0;
         let line = read_text(&mut stream, 18)?;

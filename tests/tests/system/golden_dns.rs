@@ -6,7 +6,7 @@ use harness::{
     process::binary,
 };
 
-/// Areas that the recorded Consul edition rejects, but Praetor deliberately supports.
+/// The areas of the recording that are not checked: Consul's Community Edition rejects these requests, and Praetor supports them.
 const SKIP: [&str; 1] = ["enterprise"];
 
 #[test]

@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::path::Path;
 
 const SERVICE: &str = r#"service { name = "api" port = 80 }"#;
-/// After SIGTERM, the agent's gossip status is failed, not left.
+/// Disables the graceful leave on SIGTERM, so that other members see the agent as failed.
 const NO_LEAVE: &str = "leave_on_terminate = false";
 
 fn arguments(node: &mut Node, more: &[&str]) {
@@ -111,7 +111,7 @@ fn a_renamed_agent_is_healthy_all_along() -> Result<()> {
             if seen.last() != Some(&status) {
                 seen.push(status);
             }
-            // Once the pool has only the new name, the leader has seen all gossip events of the rename.
+            // Once the gossip member list has only the new name, the leader has seen all events of the rename.
             let members = observer.get("/v1/agent/members")?;
             let has = |n: &str| members.as_array().is_some_and(|all| all.iter().any(|m| m["Name"] == n));
             (has(name) && !has(former) && names(observer)?.contains(&name.to_owned())).then_some(())
@@ -140,7 +140,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A cloned machine registers nothing while the original is alive, the logs explain why, and the clone takes over afterwards.
+/// An agent on a cloned machine registers nothing while the original is alive, and logs why. It takes over once the original stops.
 #[test]
 fn a_clone_leaves_the_originals_services_intact() -> Result<()> {
     let mut cluster = datacenter()?;

@@ -114,7 +114,7 @@ fn a_secure_datacenter_is_made_and_grows() -> Result<()> {
     let log = fs::read_to_string(dir.join("server-4/log.txt"))?;
     ensure!(!log.contains("failed to bootstrap"), "{log}");
 
-    // A new token works immediately, and stops working once it is deleted.
+    // A new ACL token works immediately, and stops working once it is deleted.
     let token =
         operate(&dir, "acl token create -format json -description test -policy-name global-management")?;
     let token: Value = serde_json::from_slice(&token.stdout).with_context(|| printed(&token))?;

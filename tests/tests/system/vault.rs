@@ -202,7 +202,7 @@ fn scenario(program: &Path, cluster: &mut Cluster) -> Result<()> {
     vault.unseal()?;
     leaf(cluster, "server1", "unsealed")?;
 
-    // If the Vault role adds an extra name to certificates, the server refuses to issue the certificate and rewrites the role.
+    // If the Vault role is changed to add a subject field, the server refuses the resulting certificate and restores the role.
     let role = json!({ "organization": "x", "allowed_uri_sans": "*", "key_type": "any", "require_cn": false, "use_csr_sans": false });
     vault.put("dc1/roles/praetor-leaf", role)?;
     verify(dir, &leaf(cluster, "server1", "role")?, &trusted)?;

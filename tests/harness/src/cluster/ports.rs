@@ -10,8 +10,8 @@ pub type Ports = [u16; 5];
 
 const TRIES: usize = 1000;
 
-/// Finds ports that are free for TCP and UDP on all addresses. They are below 10,000, where the Go client's tests begin to allocate. This
-/// also keeps them out of the ephemeral range, so that a restarted agent finds its port still free.
+/// Finds ports that are free for TCP and UDP on all addresses. They are below 10,000, to avoid both the ports that the Go client's tests
+/// use and the ephemeral range. A restarted agent therefore finds its port still free.
 ///
 /// # Errors
 /// No such ports are found.

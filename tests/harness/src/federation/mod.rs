@@ -130,7 +130,7 @@ impl Process {
         }
     }
 
-    /// Makes this agent the only one of a separate datacenter. Call it before starting the agent.
+    /// Moves this agent into a new datacenter in which it is the only member. Call it before starting the agent.
     pub fn alone(&mut self, datacenter: u8) {
         for (flag, value) in
             [("-datacenter", format!("dc{datacenter}")), ("-retry-join", self.ip.to_string())]

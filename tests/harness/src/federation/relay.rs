@@ -66,7 +66,7 @@ impl Relay {
         Ok(Self { delay_us, round_trips, stop, at, space: space.clone() })
     }
 
-    /// Returns the number of round trips on all connections. A round trip is counted whenever a server sends data after receiving some.
+    /// Returns the number of round trips on all connections. One is counted each time the server sends data after receiving some.
     pub fn round_trips(&self) -> u64 {
         self.round_trips.load(Ordering::Acquire)
     }

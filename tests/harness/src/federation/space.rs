@@ -76,7 +76,7 @@ pub struct Net {
 impl Drop for Net {
     fn drop(&mut self) {
         for name in &self.made {
-            // A leftover namespace does not conflict with the next run, which uses other names.
+            // Ignore a failure to delete the namespace: the next run uses other names, so a leftover cannot conflict with it.
             let _ = run("ip", &["netns", "del", name]);
         }
     }

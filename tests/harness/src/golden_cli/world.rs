@@ -22,8 +22,8 @@ struct World<'a> {
     saved: BTreeMap<String, String>,
 }
 
-/// Runs the cases of one group against a fresh server, and returns how each differs from its recording. A case is retried, for as long as
-/// its recording specifies, only if `may_retry` allows it.
+/// Runs one group of CLI cases against a fresh server, and returns how each differs from its recording. A mismatching case is retried only
+/// if `may_retry` allows it.
 pub fn replay(
     binary: &Path,
     cases: &[Case],

@@ -32,9 +32,9 @@ fn try_exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut M
         if let Some(other) = &case.meanwhile {
             let memory = &*memory;
             scope.spawn(move || {
-                // Wait for the recorded delay, so that the main request is already blocking. Its minimum duration confirms that.
+                // Delay the second request as recorded, so that the first one is already blocking.
                 thread::sleep(Duration::from_millis(other.after_ms));
-                // Only the effect on the first request is checked.
+                // Ignore the second request's response: the case checks only how it affects the first request.
                 let _ = send(http, &other.request, memory);
             });
         }
@@ -47,7 +47,8 @@ fn try_exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut M
     let mut diffs = judge(case, &expect, &reply, &body, &memory.vars);
     let ms = u64::try_from(elapsed.as_millis())?;
     if let Some((least, most)) = expect.elapsed_ms
-        // Allow nearly twice the recorded maximum duration, for slow machines. A query that wrongly blocks still takes longer.
+        // Allow the request nearly twice its recorded maximum duration, for slow machines. A query that wrongly blocks would exceed even
+        // that.
         && !(least..most * 19 / 10).contains(&ms)
     {
         diffs.push(Diff::text("elapsed ms", format!("{least}…{most}"), ms));

@@ -25,7 +25,7 @@ const PLACEHOLDERS: [(&str, &str); 14] = [
     ("any", "(?s:.*)"),
 ];
 
-/// Compiles a constant pattern, which this file's tests show to be valid.
+/// Compiles a regular expression literal. This file's tests check that each one is valid.
 #[expect(clippy::unwrap_used, reason = "patterns of this file")]
 fn known(pattern: &str) -> Regex {
     Regex::new(pattern).unwrap()

@@ -21,12 +21,13 @@ const RENEWAL: Duration = Duration::from_secs(3);
 struct Session<'a> {
     /// The variable that holds the session ID.
     variable: &'a str,
-    /// The cases from the session's creation to its last use.
+    /// The range of test cases, by position, from the one that creates the session to the last one that uses it.
     lines: std::ops::RangeInclusive<usize>,
 }
 
-/// Finds the TTL sessions to keep alive, which could expire too early on a busy machine. Renewal stops after the last case that expects a
-/// session, so a later case can still wait for its expiry with `retry_s`.
+/// Finds the TTL sessions that the replay must renew, because they could expire too early on a busy machine.
+///
+/// Renewal stops after the last case that needs a session, so a later case can still wait for it to expire.
 fn sessions(cases: &[Case]) -> Vec<Session<'_>> {
     let made = cases.iter().enumerate().filter_map(|(line, case)| {
         let request = case.request.as_ref()?;
@@ -55,8 +56,9 @@ pub struct Outcome {
     pub diffs: Vec<String>,
 }
 
-/// Replays all cases in order against an agent configured by `agent.json` in the folder `settings`. Cases that match `listed` are retried
-/// only as long as recorded, instead of until `RETRY_TIMEOUT`.
+/// Replays all cases in order, against an agent configured by `agent.json` in the folder `settings`.
+///
+/// A mismatching case is retried until `RETRY_TIMEOUT`. Cases that match `listed` are retried only for as long as the recording says.
 ///
 /// # Errors
 /// The agent does not start, or exits during the replay.

@@ -29,8 +29,9 @@ pub fn xtask_binary() -> Result<PathBuf> {
     std::env::var_os("PRAETOR_TEST_XTASK").map_or_else(|| build("xtask", &[]), |path| Ok(path.into()))
 }
 
-/// Returns the variables that `xtask` needs to build packages outside a git checkout, where no commit supplies the date and maintainer. Do
-/// not pass them to cargo, because `SOURCE_DATE_EPOCH` triggers a rebuild of every crate with C code.
+/// Returns the environment variables that give `xtask` a package date and maintainer outside a git checkout.
+///
+/// Do not pass them to cargo, because `SOURCE_DATE_EPOCH` triggers a rebuild of every crate with C code.
 pub fn packaging_environment() -> Vec<(&'static str, &'static str)> {
     let log = Command::new("git").args(["log", "-1"]).current_dir(env!("CARGO_MANIFEST_DIR")).output();
     if log.is_ok_and(|log| log.status.success()) {

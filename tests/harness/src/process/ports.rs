@@ -26,7 +26,7 @@ pub(crate) fn claim(port: u16) -> bool {
     reserve(port, None)
 }
 
-/// Reserves `port` by binding an abstract Unix socket named after it. Like a port, the name is per network namespace and freed on exit.
+/// Reserves `port` among test processes by binding an abstract Unix socket named after it. The kernel releases the name on exit.
 fn reserve(port: u16, socket: Option<OwnedFd>) -> bool {
     let name = unix::SocketAddr::from_abstract_name(format!("praetor-test-port-{port}"));
     let Ok(claim) = name.and_then(|name| unix::UnixDatagram::bind_addr(&name)) else { return false };

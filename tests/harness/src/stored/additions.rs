@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 const FORMAT_2: &str = include_str!("../../../fixtures/format-2/extra.txt");
 const FORMAT_3: &str = include_str!("../../../fixtures/format-3/extra.txt");
 
-/// The paragraphs of requests to take from the `extra.txt` fixtures, as (storage formats that accept it, file, first words).
+/// The sections to take from the `extra.txt` fixtures, each as (storage formats that accept it, file, start of its heading).
 const PARAGRAPHS: [(RangeInclusive<u8>, &str, &str); 9] = [
     (2..=3, FORMAT_2, "# What format 2 added"),
     (2..=3, FORMAT_2, "PUT /v1/config?ns=spare"),

@@ -198,8 +198,8 @@ fn compare(at: &str, before: &Value, now: &Value, except: &[&str], out: &mut Vec
         }
         // `null` and an empty list are equivalent.
         (Value::Null, Value::Array(now)) if now.is_empty() => {}
-        // Allow two indexes to exceed the recording. The CA's index rises when an old root is pruned, which depends on the date. An API
-        // gateway's index now rises with its status, which it did not in released versions.
+        // Allow two Raft indexes to exceed the recorded ones. The CA's index rises when an old root is pruned, which depends on the date.
+        // An API gateway's index rises when its status changes, which released versions did not do.
         (Value::Number(before), Value::Number(now))
             if (at.starts_with("/v1/connect/ca/") || at.starts_with("/v1/config/api-gateway"))
                 && at.ends_with(".ModifyIndex")

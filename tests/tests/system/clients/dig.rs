@@ -27,8 +27,8 @@ impl Agent {
         let mut command = Command::new("dig");
         // `-r` ignores the user's .digrc.
         command.args(["-r", "@127.0.0.1", "-p", &self.dns.to_string(), "+time=20", "+tries=2"]);
-        // Send from another address. dig and the server both use `SO_REUSEPORT`, so dig could otherwise bind the server's port and receive
-        // its own query.
+        // Bind dig to another address. dig and the server both set `SO_REUSEPORT`, so dig could otherwise share the server's port and
+        // receive its own query.
         command.args(["-b", "127.0.0.2"]);
         let ran = command.args(arguments.split_whitespace()).output()?;
         let text = String::from_utf8(ran.stdout)?;

@@ -47,7 +47,7 @@ impl Backend {
 impl Drop for Backend {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        // Wake the accept thread. If connecting fails, the thread is no longer blocked.
+        // Connect once to unblock the thread in `accept`. If connecting fails, the thread has already stopped.
         let _ = TcpStream::connect(self.addr);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -95,7 +95,7 @@ fn server_template() -> Result<()> {
     command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
     let mut haproxy = Child::start(&mut command)?;
 
-    // The backends that respond to a series of requests. A failed request yields its status instead.
+    // Sends six requests, and collects the names of the backends that responded, or the status of a request that failed.
     let answering = || -> BTreeSet<String> {
         let row = (0..6).map(|_| call(front, "GET", "/", "", ""));
         row.map(|a| if a.status == 200 { a.body } else { a.status.to_string() }).collect()

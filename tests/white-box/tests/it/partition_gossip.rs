@@ -90,7 +90,7 @@ fn clients_move_to_their_partitions_pool_and_stay_apart() -> Result<()> {
     for (name, disabled) in [("a", false), ("b", false), ("idle", false), ("quiet", true)] {
         send(&cluster.nodes[0], "PUT", "/v1/partition", &json!({ "Name": name, "DisableGossip": disabled }))?;
     }
-    // The simulated old server's `dc` tag keeps it out of Raft and RPC.
+    // Give the simulated old server an unknown datacenter (`dc` tag), so that no agent uses it for Raft or RPC.
     let old_server =
         member(&rt, &cluster.nodes[0], None, "old", &[("role", "consul"), ("port", "1"), ("dc", "none")])?;
     for server in &cluster.nodes[..3] {
@@ -129,7 +129,7 @@ fn move_pools(rt: &Runtime, cluster: &Cluster, old_server: &GossipHandle) -> Res
     wait_health(server, "a", "released", "passing")?;
     rt.block_on(old_client.leave());
     wait_health(server, "a", "released", "")?;
-    // The leader has handled this leave, so it has also handled the earlier ones of the clients that moved out of the default pool.
+    // The leader handles leaves in order. Having handled this one, it has also handled those of the clients that left the default pool.
     ensure!(wait_health(server, "a", "web", "passing")? == before, "the check changed during the move");
     ensure!(list(a, "/v1/session/list").len() == 1, "the session ended during the move");
     Ok(())

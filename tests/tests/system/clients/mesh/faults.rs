@@ -70,7 +70,7 @@ fn a_storm_of_changes_ends_in_the_newest_state() -> Result<()> {
 fn short_lived_certificates_fail_no_connection() -> Result<()> {
     const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
     let Some(envoy) = envoy() else { return Ok(()) };
-    // Certificate renewal must work with no more permissions than the proxies have.
+    // Enable ACLs, to show that certificate renewal needs no permissions beyond the proxies' own.
     let acl = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" }} }}\ndefault_intention_policy = \"allow\""
     );

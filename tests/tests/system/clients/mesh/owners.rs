@@ -148,7 +148,7 @@ fn partitions_reach_each_other_through_gateways() -> Result<()> {
     one.put("/v1/partition", &json!({ "Name": "team" }))?;
     let join = format!("server = false\npartition = \"team\"\nretry_join = [\"127.0.0.1:{}\"]", one.lan);
     let mut two = Mesh::start_as("two", envoy, &join, "")?;
-    // Requests to a partition's agent, and its own requests, default to that partition.
+    // An agent in a partition uses that partition by default, both for API requests and for its own registrations.
     let first = one.http;
     let nodes = |of: &str| call(first, "GET", &format!("/v1/health/node/two?partition={of}"), "", "").body;
     let alive = |text: &String| text.contains(r#""Status":"passing""#) && text.contains("serfHealth");

@@ -54,7 +54,7 @@ fn denials_hold_when_a_proxy_rejects_its_rules() -> Result<()> {
     mesh.reaches(from_shop, "/", "x", "db")?;
     mesh.until("the refusal is told", refused(&mesh), |all| all.iter().any(|r| r["Type"] == "route"))?;
 
-    // A new denial must also take effect when the rejected resource itself is unchanged in the update.
+    // A new deny intention must take effect even if the update does not change the resource that the proxy rejected.
     mesh.config(intentions(&json!([allow("web"), odd])))?;
     mesh.refuses(from_shop, "/", 403)?;
     mesh.reaches(from_web, "/", "x", "db")?;
@@ -80,7 +80,7 @@ fn denials_hold_when_a_proxy_rejects_its_listener() -> Result<()> {
     mesh.refuses(from_web, "/", 0)?;
     mesh.reaches(from_shop, "/", "x", "db")?;
 
-    // Reverting restores the original configuration, so there is almost nothing to send.
+    // Revert the changes. This restores the configuration that the proxy last accepted, so the agent has almost nothing to send.
     call(mesh.http, "DELETE", "/v1/config/service-defaults/db", "", "");
     mesh.config(intentions(&json!([allow("web"), allow("shop")])))?;
     mesh.reaches(from_web, "/", "x", "db")?;
@@ -93,7 +93,7 @@ fn rapid_changes_leave_no_cluster_warming() -> Result<()> {
     let Some((mesh, [from_web, _])) = callers("http")? else { return Ok(()) };
     mesh.register("backup", "backup", application("backup")?, &no_meta(), &json!([]))?;
     for change in 0..40 {
-        // Each change produces clusters with other names and settings, possibly while the previous ones are still warming.
+        // Each change renames or reconfigures the Envoy clusters, possibly while the previous ones are still warming.
         let timeout = json!({ "Defaults": { "ConnectTimeoutMs": 3000 + change } });
         let instead = json!({ "*": { "Service": "backup" } });
         match change % 4 {
