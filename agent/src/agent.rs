@@ -38,7 +38,7 @@ pub struct Agent {
     pub(crate) local: LocalState,
     /// Leaf certificates of services.
     pub(crate) leaves: Arc<Leaves>,
-    /// Whether any server denies connections that match no intention. This overrides the agent's own configuration.
+    /// Whether any server's default intention policy is deny. If so, this agent denies by default too, whatever its own configuration says.
     pub(crate) strict: watch::Receiver<bool>,
     pub(crate) events: Arc<Events>,
     pub(crate) gauges: Arc<Gauges>,
@@ -59,9 +59,9 @@ pub struct Agent {
 
 /// One-shot lifecycle signals.
 pub(crate) struct Milestones {
-    /// The agent has joined a cluster, or has no join addresses.
+    /// Triggered once the agent has joined a cluster, or at once if it has no join addresses.
     pub(crate) joined: Shutdown,
-    /// The agent has left the cluster after a leave request to the API.
+    /// Triggered once the agent has left the cluster because of a leave request to the HTTP API.
     pub(crate) left: Shutdown,
 }
 

@@ -33,12 +33,12 @@ fn end(cert: &OwnCertificate, now: i64) -> Expiry {
     }
 }
 
-/// Tracks logged expiry warnings, to rate-limit them.
+/// Remembers which certificate expiry warnings were logged and when, so that they are not repeated too often.
 #[derive(Default)]
 struct Warnings(Vec<(PathBuf, i64, Expiry, i64)>);
 
 impl Warnings {
-    /// Returns the warning due for `cert` at `now`. Each state of a certificate is logged once a day.
+    /// Returns the expiry warning to log for `cert` at `now`, if any. The same warning is repeated at most once a day.
     fn due(&mut self, cert: &OwnCertificate, now: i64) -> Option<Expiry> {
         let state = end(cert, now);
         if state == Expiry::Far {
@@ -67,7 +67,7 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
         let mut failure = None;
         while shutdown.race(ticks.tick()).await.is_some() {
             let now = here.tls.fingerprint();
-            // Reload only once the files stop changing, because the certificate and key are not written atomically.
+            // Reload only after the files have been unchanged for one interval, because the certificate and key are not written atomically.
             if now != loaded && now == seen && reload_files(&here.tls, &mut failure) {
                 loaded = now.clone();
             }

@@ -200,7 +200,7 @@ fn trust(query: Arc<dyn Reader>, tls: Arc<Tls>, tasks: &Tasks) {
     let stop = tasks.shutdown().clone();
     tasks.spawn_critical("auto_encrypt", async move {
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
-        // The watch reads this server's own state, so it needs no jitter.
+        // Pass a fixed seed for retry jitter, because this watch reads the server's own state and cannot overload another server.
         let mut roots = Follower::new(Query::CaRoots, options, ROOTS, 0);
         while let Some(update) = stop.race(roots.next(&*query)).await {
             let why = match update {

@@ -56,7 +56,7 @@ impl Events {
     }
 }
 
-/// Validates an event. The error is returned to its sender.
+/// Validates a user event before it is fired. The error message is returned to the API client.
 pub(crate) fn check(event: &UserEvent) -> Result<(), String> {
     for (what, filter) in
         [("node", &event.node_filter), ("service", &event.service_filter), ("tag", &event.tag_filter)]

@@ -168,7 +168,7 @@ impl Gauges {
             return;
         }
         gauges.sample_followers(&status);
-        // This server is the leader, so the request is served locally.
+        // No RPC is sent for the autopilot report, because this server is the leader.
         if let Ok(report) = self.service.autopilot(None, self.service.server_token()).await {
             gauges.healthy.set(bool_value(report.healthy));
             gauges.tolerance.set(report.failure_tolerance as f64);
@@ -185,7 +185,7 @@ impl ServerGauges {
     fn replication(&self) {
         for (kind, replication) in self.parts.replication.all() {
             let own = [kind.as_str()];
-            // Consul reports policies, roles and tokens separately, whereas Praetor replicates them together.
+            // Praetor replicates ACL policies, roles and tokens together. Report that status under each of Consul's three metric names.
             let names = if own == ["acl"] { &["acl-policies", "acl-roles", "acl-tokens"][..] } else { &own };
             for name in names {
                 let gauge =

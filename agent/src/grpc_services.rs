@@ -79,8 +79,9 @@ pub(crate) fn watch_servers<T: PartialEq + Send + Sync + 'static>(
     receiver
 }
 
-/// Whether `member` is a Raft peer that gossip considers alive. The catalog is not used, because a registration there must not
-/// attract clients and their tokens.
+/// Whether `member` is a Raft peer that gossip considers alive.
+///
+/// The catalog is not used: anyone who can register the `consul` service could otherwise make clients send their tokens to them.
 fn is_live_server(peers: &[ServerId], member: &Member) -> bool {
     member.status == MemberStatus::Alive
         && member.server().is_some_and(|server| server.id.parse().is_ok_and(|id| peers.contains(&id)))

@@ -66,7 +66,7 @@ pub(crate) fn start_grpc(
     let (query, clock) = (backends.service.clone(), base.world.clock.clone());
     let [file, directories] = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| std::env::var(name).ok());
     let host = tls::HostAuthorities::at(file.as_deref(), directories.as_deref());
-    // Only Envoy needs the host's root CAs, and it connects over gRPC.
+    // Load the host's root CAs only if gRPC is enabled, because only Envoy needs them and it connects over gRPC.
     let roots = if listeners.is_empty() { String::new() } else { host.pem() };
     let xds = Xds::new(convert::xds(&config, roots.into()), query, agent, clock, &base.tasks, seed);
     let router = Router::default().with(grpc::health()).with(xds.service());

@@ -97,7 +97,7 @@ struct Plan {
 struct Signals {
     /// A join has succeeded.
     joined: Shutdown,
-    /// Every entry of the join list has been tried once.
+    /// Triggered once every entry of the join list has been tried.
     tried: Shutdown,
 }
 
@@ -162,8 +162,8 @@ impl Joiner {
         }
     }
 
-    /// Every `interval`, rejoins datacenters that have no live server. Other addresses in the join list are skipped, because their
-    /// datacenter may have left the federation.
+    /// Every `interval`, tries to rejoin the datacenters that have no live server. It does not retry the rest of the join list, which may
+    /// name datacenters that have left the federation on purpose.
     async fn keep_datacenters(
         &self,
         wan: &GossipHandle,
@@ -175,7 +175,8 @@ impl Joiner {
         loop {
             let lost = move || {
                 let mut members = wan.members().to_vec();
-                // The primary rejects a rebuilt datacenter until its old servers are marked dead. After a rejection, keep rejoining.
+                // If a join was refused, treat the primary as lost and keep rejoining it. It refuses a rebuilt datacenter until the old
+                // servers are marked dead.
                 if wan.counters().clusters_refused > refusals {
                     members.retain(|member| !member.tag("dc").eq_ignore_ascii_case(&node.primary_datacenter));
                 }
@@ -205,8 +206,9 @@ impl Joiner {
         }
     }
 
-    /// Joins the fixed addresses and each auto-join query concurrently, so that a slow cloud API delays nothing else. A [`Try::Quiet`]
-    /// retry reuses the last query results, to stay within the API's rate limits.
+    /// Joins the fixed addresses and each cloud auto-join query concurrently, so that a slow cloud API delays nothing else.
+    ///
+    /// With [`Try::Quiet`], the last query results are reused, to stay within the cloud API's rate limits.
     async fn join_all(&self, occasion: Try) -> Result<usize, JoinError> {
         let lookups = &watch::Sender::new(self.targets.sources.len());
         let discovered = future::join_all(self.targets.sources.iter().map(|source| async move {

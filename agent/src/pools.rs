@@ -41,8 +41,9 @@ pub(crate) async fn start(
     started.map_err(|membership::StartError { pool, source }| StartError::Gossip { pool, source })
 }
 
-/// Tracks the servers' format versions and addresses, and stops this server if it is a clone. The returned channel is true while any
-/// server's default intention policy is deny.
+/// Tracks the servers' storage formats and addresses, and stops this server if another one has the same identity.
+///
+/// The returned channel holds whether any server's default intention policy is deny.
 pub(crate) fn follow_servers(
     base: &Arc<Base>,
     settings: &Settings,

@@ -55,14 +55,14 @@ impl Startup {
                     hub.wait_applied(applied).await;
                 }
             };
-            // Continue after a timeout: only the mesh depends on the primary datacenter or Vault.
+            // Report readiness even if the mesh CA is not signed in time, because nothing except the service mesh needs it.
             let _ = timeout(PRIMARY_WAIT, signed).await;
         }
     }
 
     /// Waits until this server has caught up with a ready leader, or until [`INITIALIZATION_WAIT`] has passed.
     async fn as_follower(&self) {
-        // An error means that the agent is shutting down.
+        // Ignore the error of the wait, which only means that the agent is shutting down.
         let _ = self.server.consensus.leadership_changes().wait_for(|l| l.leader.is_some()).await;
         let caught_up = async {
             while timeout(REQUEST_TIMEOUT, self.follows_ready_leader()).await != Ok(true) {

@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Backoff during which certificate rejections are ignored after a renewal. It doubles while the rejections persist.
+/// After a renewal, further certificate rejections are ignored for this long. The pause doubles while the servers keep rejecting.
 const PAUSE: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 
 /// A rate-limited source of notifications that a TLS handshake with a server has failed.

@@ -90,7 +90,7 @@ impl Tokens {
         Ok(())
     }
 
-    /// Replaces the agent token that `auto_config` issued, unless another token has overridden it.
+    /// Replaces the agent token `old`, which `auto_config` issued, with `new`. Does nothing if a different agent token has been set since.
     pub(crate) fn replace_agent(&self, old: &SecretToken, new: &SecretToken) {
         self.slots.rcu(|slots| {
             let mut slots = Slots::clone(slots);

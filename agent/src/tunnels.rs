@@ -64,7 +64,7 @@ fn fixed_gateways(targets: &Targets) -> Result<Vec<Endpoint>, StartError> {
     parsed.map_err(|reason| StartError::Setting(format!("primary_gateways: {reason}")))
 }
 
-/// Reruns the auto-join queries in `primary_gateways` whenever no mesh gateway from the catalog reaches the primary datacenter.
+/// Resolves the cloud auto-join queries in `primary_gateways` again whenever the known mesh gateways cannot reach the primary datacenter.
 pub(crate) fn discover_gateways(base: &Base, dialer: Arc<Dialer>) {
     let config = base.config.load_full();
     let targets = Targets::new(&config.join.primary_gateways);

@@ -43,7 +43,7 @@ use history::History;
 use parking_lot::Mutex;
 use shape::{Kind, Shape};
 
-/// A sweep with at least this many seeds must hit every coverage mark.
+/// A test run with at least this many seeds must reach every rare state listed in `Mark`.
 const SWEEP_SEEDS: u64 = 200;
 
 fn env(name: &str) -> Option<u64> {
@@ -65,7 +65,7 @@ fn history(script: Script, seed: u64) -> History {
     runtime.block_on(script(seed))
 }
 
-/// Runs the seeds selected by the environment, and returns their count and the coverage marks that they hit.
+/// Simulates each seed that the environment selects. Returns the number of seeds, and the rare states (`Marks`) that they reached.
 fn sweep(script: Script) -> (u64, Marks) {
     let first = env("PRAETOR_SIM_SEED").or(env("PRAETOR_SIM_FIRST_SEED")).unwrap_or(1);
     let count = env("PRAETOR_SIM_SEED").map_or(env("PRAETOR_SIM_SEEDS").unwrap_or(10), |_| 1);
@@ -138,7 +138,7 @@ fn servers_return_at_new_addresses() {
 
 #[test]
 fn a_seed_decides_everything() {
-    // Signatures have random lengths, which makes runs with bandwidth or disk space limits nondeterministic.
+    // Avoid bandwidth and disk space limits. They make a run depend on the lengths of signatures, which are random.
     let is_wide = |shape: Shape| {
         shape.secondary_servers > 0
             && shape.has_acls

@@ -1,8 +1,7 @@
-//! Limits that the leader enforces before it proposes a write.
+//! Limits that the leader enforces before it proposes a write. Names that are already stored are exempt.
 //!
-//! They are not enforced on apply, so that an earlier release's log replays to the same state. Names that are already stored are
-//! exempt. Registrations are validated by the agent that accepts them, because rejecting one here would fail its whole anti-entropy
-//! batch.
+//! The limits are not checked when a command is applied, so that an earlier release's log replays to the same state. Registrations are
+//! checked by the agent that accepts them instead, because rejecting one here would fail its whole anti-entropy batch.
 
 use crate::{
     export_resources::key_of,
@@ -62,9 +61,9 @@ fn nesting(command: &Command) -> u32 {
 }
 
 impl Store {
-    /// Translates the `ModifyIndex` that a client read from an API gateway or route into the stored index that check-and-set compares.
+    /// For a check-and-set of an API gateway or route, translates the `ModifyIndex` shown to clients into the entry's stored index.
     ///
-    /// This is safe on outdated state: if the entry has been rewritten, the comparison fails when the command is applied.
+    /// Outdated state is harmless here: if the entry has been rewritten, the comparison fails when the command is applied.
     #[expect(clippy::wildcard_enum_match_arm, reason = "clients write entries with these two commands")]
     pub fn use_stored_cas(&self, command: &mut Command) {
         let (owner, key, cas) = match command {
@@ -134,7 +133,8 @@ impl Store {
                     Some(entry) => self.admit_entry(&entry)?,
                     None => self.admit_deletion(&export.tenancy(), &key_of(&export.tenancy()))?,
                 }
-                // Keep a no-op out of the log. After this error, the sender reads the resource to determine its response.
+                // Reject a write that changes nothing, to keep it out of the log. On this error, the sender reads the resource and responds
+                // with that.
                 let answer = self.dry_run(command);
                 let changes = matches!(
                     answer,
@@ -145,7 +145,8 @@ impl Store {
             Command::Txn { ops, .. } => ops.iter().enumerate().try_for_each(|(at, op)| {
                 self.admit_op(op).map_err(|e| Str::from(format!("operation {at}: {e}")))
             }),
-            // Verify the first chunk: the agent that received the archive verifies all of it, but agents of earlier releases do not.
+            // Verify the first chunk of a snapshot archive here, because an agent of an earlier release forwards an archive without
+            // verifying it.
             Command::RestoreChunk { at: 0, data, .. } => {
                 Verifier::new(io::sink()).write_all(data).map_err(|e| Str::from(e.to_string()))
             }
@@ -163,7 +164,8 @@ impl Store {
             Command::Register(request) if !request.peer.is_local() => {
                 Err("cannot register requests with PeerName in them".into())
             }
-            // Imported rows are read-only. If the peering does not exist, the deregistration is allowed and does nothing.
+            // Reject deregistering rows imported from a peer, which are read-only. With an unknown peer name, the request is allowed and
+            // does nothing.
             Command::Deregister(request)
                 if self.peering_named(request.tenancy.partition(), request.peer.as_str()).is_some() =>
             {

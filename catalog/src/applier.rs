@@ -1,8 +1,7 @@
-//! Applies log entries, and builds a restored state incrementally as its chunks arrive.
+//! Applies log entries. During a snapshot restore, it builds the new state incrementally as the chunks arrive.
 //!
-//! The results match [`Store::apply`], which buffers all chunks and builds the new state on commit. Here each chunk is loaded and
-//! freed immediately, so the commit takes constant time. The chunks stay in the log until a snapshot covers them, and
-//! [`Applier::for_snapshot`] reads them back for that snapshot.
+//! The result matches [`Store::apply`], which buffers all chunks until the commit. Here each chunk is loaded and freed immediately, so the
+//! commit takes constant time. If a Raft snapshot is taken meanwhile, [`Applier::for_snapshot`] reads the chunks back from the log.
 
 use crate::{
     changes::{ApplyCtx, ChangeSet},
@@ -42,7 +41,7 @@ impl Applier {
         if self.store.staging.as_ref().map_or(0, |staging| staging.loaded) != self.loaded.len() {
             self.abandon();
         }
-        // Chunks must load in order, so once a chunk has been buffered instead of loaded, all later chunks are buffered too.
+        // Restore chunks must be loaded in order. If one was buffered instead of loaded, all later ones are buffered too.
         if let (Command::RestoreChunk { at, data, .. }, CommandResponse::Ok) = (command, &response)
             && *at as usize == self.loaded.len()
             && let Some(staging) = &mut self.store.staging
@@ -84,7 +83,8 @@ impl Applier {
         Ok(self.store.clone())
     }
 
-    /// Returns replaced states for the caller to drop elsewhere. Freeing a large one would stall the apply thread.
+    /// Returns the states that a restore has replaced. The caller should drop them on another thread, because freeing a large one takes
+    /// long.
     pub fn take_retired(&mut self) -> Vec<Store> {
         std::mem::take(&mut self.retired)
     }

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-/// Each commit clones the state. With this wrapper, cloning a table bumps one reference count instead of one per map.
+/// A table behind an `Arc`. The state is cloned on every commit, and this makes cloning a table a single reference count increment.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct CopyOnWrite<T>(Arc<T>);
 

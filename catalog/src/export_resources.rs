@@ -66,8 +66,8 @@ impl Store {
         (QueryResult::ExportResources(self.stored_exports(&owner)), index)
     }
 
-    /// Returns a migration to apply before `command`, if `command` changes an `exported-services` entry that is still in format 3. That
-    /// format embeds the export resources in the entry.
+    /// If `command` changes an `exported-services` entry that is still in storage format 3, returns a migration command to apply first.
+    /// Format 3 embeds the export resources in the entry.
     pub fn export_conversion(&self, command: &Command) -> Option<Command> {
         let entry = written_exports(command)?;
         let (owner, stored) = (&entry.tenancy, self.stored_exports(&entry.tenancy));
@@ -80,7 +80,8 @@ impl Store {
             .then(|| Command::Export(Box::new(ExportCommand { partition, change, version: Str::default() })))
     }
 
-    /// Dry-runs a command on a copy of the state. This keeps failing format 4 writes out of the log, where they would block a downgrade.
+    /// Dry-runs a command on a copy of the state. A failing write in storage format 4 is then never logged, where it would block a
+    /// downgrade.
     pub(crate) fn dry_run(&self, command: &Command) -> CommandResponse {
         self.clone().simulate(command)
     }
@@ -143,8 +144,8 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Stores the `exported-services` entry of a partition that has export resources. A resource is removed only if the new entry contains
-    /// none of that resource's exports.
+    /// Stores a new `exported-services` entry for a partition that also has export resources. An existing resource is deleted only if the
+    /// new entry has none of its exports.
     pub(crate) fn rewrite_exports(
         &mut self,
         index: u64,

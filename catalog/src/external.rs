@@ -29,7 +29,7 @@ use types::{
 const CHECKERS_MAX: usize = 64;
 /// Maximum size of a check's output. Checkers truncate to half of this.
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
-/// Maximum checks that one [`ExternalOp::FailUnchecked`] changes. Part of format 5.
+/// Maximum checks that one [`ExternalOp::FailUnchecked`] changes. All servers must agree on it, so it is fixed by storage format 5.
 const FAILED_AT_ONCE: usize = 4096;
 const NO_CHECKER: &str = "No agent runs external checks in this partition, so the result is unknown";
 
@@ -224,7 +224,7 @@ impl Store {
             output: result.output.clone(),
             ..HealthCheck::clone(check)
         };
-        // A deregistration without a service ID would remove the whole node.
+        // Deregister only if the check belongs to a service, because a deregistration without a service ID would remove the whole node.
         if result.deregisters && !check.service_id.is_empty() {
             let request = Deregister {
                 node: check.node,

@@ -21,7 +21,7 @@ impl Store {
         if let Command::SessionDestroy { tenancy, .. } = command {
             return self.histories.of(Some(tenancy)).next().is_some();
         }
-        // These commands can change keys indirectly (TTL expiry, session invalidation, replication), so the history needs their time too.
+        // The history also needs a timestamp for commands that change keys indirectly: TTL expiry, session invalidation and replication.
         let is_indirect = matches!(
             command.unwrapped(),
             Command::ExpireKeys { .. }

@@ -29,8 +29,8 @@ impl Linked {
 }
 
 impl Store {
-    /// Resolves a token's policies and roles. The namespace's defaults are added to the returned token's links, so agents need no knowledge
-    /// of namespace defaults to compile the token.
+    /// Resolves a token's policies and roles. The returned token also links its namespace's default policies and roles, so agents need not
+    /// look those up.
     pub fn resolve_token(&self, token: Arc<AclToken>) -> Resolved {
         let own = self.acl.resolve(token);
         let tenancy = &own.token.tenancy;
@@ -66,8 +66,8 @@ impl Store {
             .is_none_or(|new| new.sorted() != self.stored_defaults(&row.partition, &row.name).sorted())
     }
 
-    /// Resolves a namespace's default policy and role links to IDs and names before the namespace is written. Renaming a policy or role
-    /// then changes no permissions. Stored links whose target was deleted are dropped.
+    /// Resolves a namespace's default policies and roles to IDs before the namespace is written, so that a later rename changes no
+    /// permissions. Links to deleted policies and roles are dropped.
     ///
     /// # Errors
     /// The message for the client: the field is malformed, or a new link has no target.

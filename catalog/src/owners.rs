@@ -152,7 +152,7 @@ impl Store {
     /// Counts the rows of each kind in the tenancies that match `owner`.
     pub(crate) fn held_by(&self, owner: impl Fn(&Tenancy) -> bool) -> Held {
         let catalog = &self.catalog;
-        // Count a peer's rows only if the peering does not exist. Earlier releases let clients register such orphans.
+        // Rows under a peer name count only if no such peering exists. Earlier releases let clients register these orphaned rows.
         let holds = |scope: &Scope| {
             owner(&scope.tenancy)
                 && (scope.peer.is_local()

@@ -60,7 +60,8 @@ impl<V: Clone> PrefixMap<V> {
         if self.0.len() >= PREFIXES_MAX && !self.0.contains_key(&(tenancy.clone(), prefix.clone())) {
             return Err(format!("the datacenter already has the maximum of {PREFIXES_MAX} prefixes").into());
         }
-        // Check before proposing, so that a rejected write does not raise the log's format version.
+        // Check for overlap before proposing, because even a rejected command in the Raft log would raise the storage format and block a
+        // downgrade.
         self.check_disjoint(tenancy, prefix)
     }
 }

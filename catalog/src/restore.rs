@@ -16,8 +16,9 @@ const BYTES_MAX: u64 = 16 << 30;
 const INTERRUPTED: &str = "the restore was interrupted, nothing was changed; start it again";
 
 impl Store {
-    /// Returns a copy for readers without the staged restore chunks, which a reader would otherwise pin in memory while the new state
-    /// is built. The first chunk is kept, because its header determines [`Store::format`].
+    /// Returns a copy of the state for readers. It omits the chunks of a restore in progress, so that readers do not keep them in memory.
+    ///
+    /// The first chunk is kept, because its header determines [`Store::format`].
     #[must_use]
     pub fn for_readers(&self) -> Self {
         let mut store = self.clone();

@@ -1,5 +1,6 @@
-//! Decides which commands the leader proposes as [`Command::Revised`], which selects the corrected apply rules. A revised command prevents
-//! a downgrade, so it is used only where the original and revised rules can give different results.
+//! Decides which commands the leader wraps in [`Command::Revised`], which makes servers apply them with bug fixes that older releases lack.
+//!
+//! A wrapped command prevents a downgrade, so it is used only where the original and revised rules can give different results.
 
 use crate::{
     catalog::has_agent,
@@ -43,8 +44,10 @@ pub struct Revision {
     pub failures: RevisedFailures,
 }
 
-/// Error messages to correct in a response. A command that fails under both the original and the revised rules is logged in its original
-/// form, but the client should see the revised error.
+/// The error messages to replace in a response.
+///
+/// A command that fails under both the original and the revised rules is logged unwrapped, which keeps a downgrade possible. The client
+/// should still get the error of the revised rules.
 #[derive(Default, Debug)]
 pub struct RevisedFailures(Vec<Failure>);
 
@@ -57,7 +60,7 @@ struct Failure {
 }
 
 impl RevisedFailures {
-    /// Substitutes the revised error wherever `response` has the predicted original error. Other results are left as they are.
+    /// Replaces each error in `response` that the original rules were predicted to give with the error of the revised rules.
     pub fn correct(self, response: &mut CommandResponse) {
         let responses = if let CommandResponse::Batch(responses) = response {
             responses.as_mut_slice()
@@ -73,8 +76,7 @@ impl RevisedFailures {
 }
 
 impl Store {
-    /// Compares the original and revised rules on this state. The commands of a batch are compared independently, like concurrent
-    /// writes.
+    /// Compares what the original and the revised apply rules would do with `command`. Each command of a batch is compared on its own.
     pub fn revise(&self, command: &Command) -> Revision {
         let mut failures = RevisedFailures::default();
         let command = if let Command::Batch(commands) = command {
@@ -129,8 +131,8 @@ impl Store {
         self.node_with_id(tenancy, id).filter(|row| row.node.name.folded() != name.folded())
     }
 
-    /// Whether a transaction reads a node by ID or renames an agentless node. This includes a node that the same transaction creates, or
-    /// whose `serfHealth` check it deletes.
+    /// Whether a transaction reads a node by ID, or renames a node that has no agent. A node also counts as having no agent if the same
+    /// transaction creates it or deletes its `serfHealth` check.
     fn uses_node_ids(&self, ops: &[TxnOp]) -> bool {
         let (mut names, mut has_deleted_check) = (BTreeMap::new(), false);
         ops.iter().any(|op| {

@@ -92,8 +92,8 @@ impl Store {
         self.end_broken_sessions(ctx, broken, changes);
     }
 
-    /// Invalidates the sessions that depend on `broken` nodes or checks. This can cascade through session checks, and terminates
-    /// because each round removes sessions.
+    /// Invalidates the sessions that depend on `broken` nodes or checks. That can fail checks of type `session` and so invalidate more
+    /// sessions; the loop ends because each round removes some.
     pub(crate) fn end_broken_sessions(
         &mut self,
         ctx: &ApplyCtx,

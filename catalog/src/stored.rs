@@ -1,4 +1,4 @@
-//! Single-row lookups for authorizing and validating a write before it is proposed.
+//! Single-row lookups, used to authorize and validate a write before it is proposed.
 
 use crate::{
     changes::{ApplyCtx, ChangeSet},
@@ -41,7 +41,7 @@ impl Store {
     pub fn node(&self, tenancy: &Tenancy, peer: &PeerName, node: &str) -> Option<&Arc<Node>> {
         self.node_row(tenancy, peer, node).map(|row| &row.node)
     }
-    /// A node's name as it is stored. Names match without regard to case, but ACL rules do not.
+    /// Returns a node's name in its stored letter case. Node lookups ignore case, but ACL rules do not.
     pub fn node_name<'a>(&'a self, tenancy: &Tenancy, peer: &PeerName, given: &'a str) -> &'a str {
         self.node(tenancy, peer, given).map_or(given, |node| &node.name)
     }
@@ -50,10 +50,10 @@ impl Store {
         let table = self.catalog.node_table(tenancy, peer)?;
         table.rows.get(table.by_id.get(&fold(id))?).map(|row| &row.node)
     }
-    /// Dry-runs a command on a copy of the state, outside the log.
-    /// All lock delays are treated as expired, because the state retains expired ones and the log time is not known yet.
+    /// Dry-runs a command on a copy of the state, without logging it. All lock delays count as expired, because the command has no
+    /// timestamp yet.
     pub fn simulate(&mut self, command: &Command) -> CommandResponse {
-        /// Leave headroom, so that adding a new lock delay cannot overflow.
+        /// A time after every lock delay. It is half the maximum, so that adding a new lock delay cannot overflow.
         const FAR_FUTURE_MS: u64 = u64::MAX / 2;
         let ctx = ApplyCtx { index: self.index() + 1, proposed_at_ms: FAR_FUTURE_MS };
         self.apply(&ctx, command, &mut ChangeSet::new())

@@ -30,11 +30,12 @@ pub struct Usage {
     pub history_bytes: u64,
     /// Config entries by kind, including kinds with a count of zero.
     pub entries: BTreeMap<&'static str, usize>,
-    /// The config entries that replication replaced with a fail-closed version, as (kind, tenancy, name).
+    /// The replicated config entries that were stored in a form that denies access, as (kind, tenancy, name).
     pub restricted_entries: Vec<(EntryKind, Tenancy, Str)>,
     /// The number of sessions with a TTL.
     pub ttl_sessions: usize,
-    /// The cache key of the counts: the Raft index of the last node or service change, and the index base, which a restore changes.
+    /// The state that these counts are for: the Raft index of the last node or service change, and the index offset, which a restore
+    /// changes.
     counted: (u64, u64),
 }
 

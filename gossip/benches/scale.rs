@@ -54,7 +54,7 @@ fn main() {
     phase(&mut sim, &format!("{joining} join, all {nodes} see all"), |s| {
         form_within(s, joining, within, LIMIT)
     });
-    // All member tables are identical here. Share them, to free memory for the last phase's suspicions.
+    // All members have identical member tables at this point. Make them share one, to free memory for the last phase.
     Core::converge(&mut sim.cores, sim.now);
     sim.run_until(LIMIT, |s| s.cores.iter().all(|c| c.backlog() == (0, 0)));
     phase(&mut sim, "idle", |s| {

@@ -1,4 +1,4 @@
-//! A member's cluster ID, gossiped as a tag that earlier releases forward without interpreting it.
+//! The ID of the cluster that a member belongs to. It is gossiped as a tag, which earlier releases forward without interpreting it.
 
 use std::{fmt, net::SocketAddr};
 use types::{Str, member::ClusterId};

@@ -11,9 +11,8 @@ const BUMP_MAX: u64 = (1 << 48) - 1;
 
 /// Identifies one run of a member: 17 bytes on the wire (29 with IPv6).
 ///
-/// Members are keyed by address. `bump` is a generation counter. For the same address the higher generation wins, so a restart or a refuted
-/// death supersedes the old identity. `short` is a hash of the name, which distinguishes a returning member from a different member that
-/// reuses the address.
+/// Members are keyed by address. `bump` is a generation counter: of two identities at one address, the higher generation wins. `short` is a
+/// hash of the name, which distinguishes a restarted member from a different member that reuses the address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId {
     ip: Ip,
@@ -22,8 +21,8 @@ pub struct NodeId {
     bump: u64,
 }
 
-/// An IPv6 or IPv4-mapped address. It is stored as two halves, because `u128` alignment would pad every table entry. The half that
-/// usually differs is compared first.
+/// An IPv6 or IPv4-mapped address, stored as two `u64` halves because the alignment of `u128` would pad every member table entry. The half
+/// that usually differs comes first, to speed up comparisons.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 struct Ip {
     low: u64,
@@ -38,7 +37,7 @@ impl AddrKey {
     pub(crate) fn of(addr: SocketAddr) -> Self {
         Self(bits(addr.ip()), addr.port())
     }
-    /// The key that identifies a message about this address in the gossip queue.
+    /// Hashes this address with a message's `kind` and `detail`, to give the key under which that message is queued for gossip.
     pub(crate) fn hashed(&self, kind: u8, detail: u32) -> u64 {
         let Self(Ip { low, high }, port) = self;
         let rest = u64::from(kind) << 48 | u64::from(*port) << 32 | u64::from(detail);

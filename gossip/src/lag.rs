@@ -1,4 +1,4 @@
-//! Measures this process's scheduling delay. On a CPU-starved host, acks from all members on that host are late too.
+//! Measures how late this process's timers fire. On a CPU-starved host, probe acks are late too, and need a longer timeout.
 
 use std::time::Duration;
 

@@ -81,7 +81,8 @@ pub struct CoreConfig {
     pub addr: SocketAddr,
     /// The generation counter, which must exceed that of every earlier run. See [`NodeId::new`].
     pub bump: u64,
-    /// Time since the Unix epoch. Members whose clocks agree coordinate their probes; a wrong clock only slows detection.
+    /// The current time since the Unix epoch. Members use it to take turns in choosing probe targets; a wrong clock only slows failure
+    /// detection.
     pub wall_clock: Duration,
     /// Identifies the pool and datacenter, and must match between sender and receiver. Only the first 255 bytes are used.
     pub label: Str,
@@ -135,7 +136,7 @@ pub enum Output {
         /// The probe's sequence number.
         number: u8,
     },
-    /// The leave has been disseminated. Nothing more will be sent.
+    /// This member's graceful leave has been gossiped, and it will send nothing more.
     Left,
 }
 
@@ -189,7 +190,8 @@ pub struct Core {
     /// Whether a message has been queued since the last gossip round.
     fresh: bool,
     wants: BTreeMap<NodeId, Want>,
-    /// Unknown members that the current message mentions, each with the sender. Those whose record is not in the message are fetched later.
+    /// The unknown members that the message being handled refers to, each with the message's sender. Their names and tags are fetched
+    /// later, unless the message includes them.
     mentioned: Vec<(NodeId, Option<NodeId>)>,
     joins: joins::Joins,
     shared_records: Option<SharedRecords>,
@@ -423,7 +425,7 @@ impl Core {
                 _ => self.send_swim(&header),
             }
         }
-        // Gossip our new incarnation or identity to random members ourselves, because foca knows only a few of them.
+        // Send our new incarnation or identity to random members here, because the foca library is told of only a few members.
         if gossip {
             for peer in self.random_peers(self.timing.indirect_checks.max(1), None) {
                 self.send_message(peer, Message::Gossip);
@@ -461,7 +463,7 @@ impl Core {
         }
     }
 
-    /// Adopts a renewed identity, and republishes the local record under it.
+    /// Switches this member to its new identity after a rejoin, and gossips its name and tags again under that identity.
     fn rejoined(&mut self, now: Duration) {
         let id = self.id();
         self.sink.incarnation = 0;
@@ -492,7 +494,7 @@ fn foca_config(timing: &Timing) -> foca::Config {
         probe_rtt: timing.probe_timeout,
         num_indirect_probes: at_least_one(timing.indirect_checks),
         max_packet_size: at_least_one(spread::SWIM_BYTES_MAX),
-        // The remaining features are handled outside foca: see the module documentation.
+        // Minimize foca's own dissemination and timeouts, because this crate implements them itself; see the module documentation.
         max_transmissions: NonZeroU8::MIN,
         suspect_to_down_after: timing.probe_interval,
         remove_down_after: None,

@@ -198,7 +198,7 @@ impl Meta {
         self.tags().remove("id").unwrap_or_default()
     }
 
-    /// Whether the member yields its name to another run with the same node ID.
+    /// Whether the member is a clone that has given up its name to the original agent with the same node ID.
     pub(crate) fn is_clone(&self) -> bool {
         self.tags().contains_key(CLONE_TAG)
     }

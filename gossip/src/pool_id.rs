@@ -1,8 +1,7 @@
-//! The ID that distinguishes pools on a shared port.
+//! The ID that distinguishes gossip pools on a shared port.
 //!
-//! It is a cleartext prefix of each packet and stream request. The default LAN pool and the WAN pool have none, so their wire format
-//! matches earlier releases. The ID is only for routing: a message is authenticated with its pool's label, so it fails to decrypt
-//! under another ID.
+//! It is a cleartext prefix of each packet and stream request, used only for routing: encryption authenticates a message's pool separately.
+//! The default LAN pool and the WAN pool have no ID, so their wire format matches earlier releases.
 
 use crate::seal::fnv64;
 

@@ -2,8 +2,9 @@
 
 use std::collections::{HashMap, VecDeque};
 
-/// Maximum tracked senders, where a sender is one run of an agent. The oldest sender is evicted first. Replays from an evicted sender are
-/// limited only by the generation counter in member identities.
+/// Maximum senders that the replay filter tracks; each run of an agent is one sender. The oldest is evicted first.
+///
+/// A packet from an evicted sender can be replayed, but has no effect once that member has a newer identity.
 const SENDERS_MAX: usize = 16_384;
 const WORDS: usize = 16;
 const WINDOW: u64 = 64 * WORDS as u64;

@@ -30,14 +30,14 @@ impl<'a, V: Keyed<Key = AddrKey>> Ring<'a, V> {
         positions.into_iter().filter_map(move |position| table.marked_at(position))
     }
 
-    /// The probe target of `own` in `round`.
+    /// Returns the member that `own` probes in `round`.
     ///
-    /// All members use the same distance around the ring, so each is probed exactly once a round, by a different member each time.
-    /// Members that disagree on the round or the ring choose independently, as in plain SWIM.
+    /// In each round, every member probes the one at the same distance ahead of it in address order, so each is probed exactly once. If
+    /// members disagree on the round or the member list, this degrades to independent choices, as in plain SWIM.
     pub(crate) fn probe_target(&self, own: &AddrKey, round: u64) -> Option<&'a V> {
         let others = (self.len() as u64).checked_sub(1).filter(|others| *others > 0)?;
-        // A stride coprime to the peer count visits every ring distance. A stride near the golden ratio keeps consecutive distances far
-        // apart, so a failed subnet's members are not assigned to probe each other round after round.
+        // Advance the probe distance by a stride that is coprime to the number of peers, so that every distance occurs. A stride near the
+        // golden ratio keeps consecutive distances far apart, so that members of a failed subnet do not keep probing each other.
         let stride = (others * 618 / 1000..).find(|stride| gcd(*stride, others) == 1)?;
         let distance = 1 + round % others * stride % others;
         self.0.marked_at((self.0.position(own) + distance as usize) % self.len())

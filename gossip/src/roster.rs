@@ -1,9 +1,10 @@
 //! The member table, indexed by address for the failure detector and by name for the rest of the agent.
 //!
-//! Each name belongs to one address. A second live member that claims the name is reported once as a conflict, and gets the name when the
-//! holder goes down. A failed or left holder releases the name immediately, so a member can rejoin from a new address. A live holder also
-//! releases the name to a later run with the same node ID, unless that run is a clone (`membership::clone`). A new name at a known address
-//! is a rename if the node ID matches; otherwise another machine has reused the address.
+//! Each name belongs to one address. A second live member with the same name is reported as a conflict, and gets the name when the holder
+//! fails or leaves. A live holder also loses the name to a restart of itself (the same node ID), unless that is a clone
+//! (`membership::clone`).
+//!
+//! A new name at a known address is a rename if the node ID matches. Otherwise another machine has reused the address.
 
 use crate::{
     MemberEvent, NameConflict, NodeId,
@@ -28,9 +29,9 @@ use types::{
 pub(crate) const NODES_MAX: usize = 65_536;
 /// Maximum number of live members that are waiting for a name held by another member.
 const CONFLICTS_MAX: usize = 8192;
-/// After another process takes over a member's address, how long the old member stays alive while we wait for the new member record.
+/// When a new process appears at a member's address, the old member stays alive this long while we wait for the new one's name and tags.
 const REUSED_ADDRESS_GRACE: Duration = Duration::from_secs(3);
-/// Members that came up within this window count as discovered together.
+/// Members that came up within this time of each other count as discovered together when a name conflict is resolved.
 const DISCOVERY_WINDOW: Duration = Duration::from_millis(500);
 /// How long a moved member's old address may still appear alive, until failure detection catches up.
 const MOVED_MEMBER_GRACE: Duration = Duration::from_secs(15);
@@ -77,7 +78,7 @@ impl Node {
         }
     }
 
-    /// This node's hash. The roster digest is the sum of these hashes, so it depends only on the live identities and record versions.
+    /// This member's contribution to the digest of the member list: a hash of its identity and the version of its tags.
     fn digest_term(&self) -> u64 {
         if !self.active {
             return 0;
@@ -153,7 +154,7 @@ pub(crate) struct Roster {
     counts: [usize; 5],
     /// For each reused address, the previous member's name and when it was replaced. Kept until the new owner's record arrives.
     reused_addresses: BTreeMap<AddrKey, (Str, Duration)>,
-    /// Lower bounds on when any remembered member failed (index 0) or left (index 1).
+    /// Lower bounds on the time at which any member in the table failed (index 0) or left (index 1).
     oldest_gone: [Option<Duration>; 2],
     conflicts: BTreeSet<(Str, NodeId)>,
     /// Members that moved to a new address: the name, the previous identity and the time of the move.
@@ -175,7 +176,7 @@ impl Roster {
         Self { own_name, ..Self::default() }
     }
 
-    /// A copy of this roster for the owner of `other`. The two share memory until they diverge.
+    /// For simulations: a copy of this table for the member that owns `other`. The two tables share memory until they diverge.
     pub(crate) fn shared_with(&self, other: &Self) -> Self {
         Self { own_name: other.own_name.clone(), hides_joins: other.hides_joins, ..self.clone() }
     }
@@ -307,7 +308,7 @@ impl Roster {
         }
     }
 
-    /// Settles the fate of the previous member at a reused address: removes it if the new member has its node ID, or else marks it failed.
+    /// Handles the previous member at a reused address. It is removed if the new member has the same node ID, and marked failed otherwise.
     fn resolve_former(&mut self, addr: &AddrKey) {
         let Some((name, _)) = self.reused_addresses.remove(addr) else { return };
         let Some(node) = self.nodes.get(addr) else { return };
@@ -551,8 +552,8 @@ impl Roster {
                 let rank = |meta: &Meta, id: NodeId| (!meta.is_clone(), id.bump());
                 let is_other = meta.name != self.own_name;
                 let moved = same_node && is_other && rank(&meta, id) > rank(&record.meta, record.id());
-                // Members that are discovered together, as after a restart, arrive in any order. Let the older process keep the name, as it
-                // does on other members.
+                // Members that are discovered together, as after our restart, arrive in any order. Give the name to the older process, as
+                // the rest of the pool has done.
                 let is_older = since.time().abs_diff(record.since.time()) < DISCOVERY_WINDOW
                     && id.bump() < record.id().bump()
                     && is_other;

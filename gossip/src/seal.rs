@@ -83,7 +83,7 @@ pub(crate) struct Seal {
     seen: [ReplayFilter; 2],
 }
 
-/// Binds a stream's response to its request.
+/// Ties the response on a TCP stream to its request: the request's nonce, which is authenticated as part of the response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamBinding([u8; NONCE]);
 
@@ -181,7 +181,7 @@ impl Seal {
             out.extend(nonce);
             let at = out.len();
             out.extend(content);
-            // Encryption fails only for messages of many gigabytes; an empty tag would then fail to open.
+            // Encryption fails only for messages of many gigabytes. The tag is then left empty, so the receiver rejects the message.
             let tag = ring
                 .primary()
                 .cipher()

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Note {
-    /// Our own identity was declared dead and renewed.
+    /// The pool declared this member dead, and foca gave it a new identity.
     Rejoined,
     PingSent(u8, NodeId),
     /// We sent a request for an indirect probe.
@@ -63,7 +63,7 @@ impl foca::Runtime<NodeId> for Sink {
                 }
                 _ => return,
             },
-            // Ignore these notifications: they describe foca's partial view, not the pool.
+            // Ignore foca's membership notifications, because foca is told of only a few members of the pool.
             Notification::MemberUp(_)
             | Notification::MemberDown(_)
             | Notification::Rename(..)
@@ -74,7 +74,7 @@ impl foca::Runtime<NodeId> for Sink {
         self.notes.push(note);
     }
 
-    /// Discards foca's packet. The core builds its own from the header in `DataSent` and the gossip queues.
+    /// Discards the packet that foca built. This crate builds its own, from the same header and its own gossip queues.
     fn send_to(&mut self, _to: NodeId, _data: &[u8]) {}
 
     fn submit_after(&mut self, event: Timer<NodeId>, after: Duration) {

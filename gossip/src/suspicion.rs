@@ -17,7 +17,7 @@ pub(crate) struct Suspicion {
     was_extended: bool,
     /// The deadline for the suspect's response to our ping, after which we confirm the suspicion.
     pub(crate) ping_deadline: Option<Duration>,
-    /// How long before the deadline to send the next final ping.
+    /// How long before the suspicion's deadline to send the next last-chance ping to the suspect.
     pub(crate) final_ping: Option<Duration>,
 }
 
@@ -87,7 +87,7 @@ impl Suspicion {
         extends
     }
 
-    /// Returns whether one of the final pings before the deadline is due. If so, schedules the next, `apart` later.
+    /// Returns whether a last-chance ping to the suspect is due. If so, schedules the next one `apart` later.
     pub(crate) fn take_final_ping(&mut self, now: Duration, apart: Duration) -> bool {
         let left = self.deadline.saturating_sub(now);
         let Some(before) = self.final_ping.take_if(|before| left <= *before) else { return false };

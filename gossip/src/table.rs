@@ -1,4 +1,4 @@
-//! A copy-on-write sorted set with rank and select queries over its marked entries.
+//! A copy-on-write sorted set in which entries can be marked. It can count the marked entries before a key, and find the nth one.
 
 use std::{cell::Cell, cmp::Ordering, sync::Arc};
 
@@ -93,7 +93,7 @@ impl<V: Keyed> Table<V> {
         at.ok().map(|at| &self.chunks[c].entries[at])
     }
 
-    /// Copies a shared chunk, so call this only to modify the entry. The entry's key must not change.
+    /// Returns an entry for modification, which must not change its key. This copies a shared chunk, so do not use it just to read.
     pub(crate) fn get_mut(&mut self, key: &V::Key) -> Option<&mut V> {
         let (c, at) = self.find(key);
         at.ok().map(|at| &mut Arc::make_mut(&mut self.chunks[c].entries)[at])

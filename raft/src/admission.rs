@@ -1,8 +1,8 @@
-//! Admission of a server that started with an empty disk.
+//! Admission to replication of a server that started with an empty disk.
 //!
-//! The server requests admission from any peer that sends it entries or a vote request. The requester may have forgotten a vote, so the
-//! leader must wait until no ongoing election can depend on that vote. This is the case once every other voter has acknowledged the leader
-//! since the request. The leader then resets the requester's replication progress and sends the log from the start.
+//! Such a server may have forgotten a vote that it cast. It therefore asks the leader for admission, and the leader waits until no ongoing
+//! election can depend on that vote: until every other voter has acknowledged the leader since the request. The leader then sends it the
+//! log from the start.
 
 use crate::{
     Peer, ServerId, TransportError,
@@ -28,7 +28,8 @@ impl Shared {
         self.tasks.spawn("raft-admission", async move {
             owner.stop.race(owner.request_admission(target, committed)).await;
             owner.disk_guard.end_request();
-            // After a restart the log may already be complete, and no new entry would trigger the catch-up check. So run it now.
+            // Check now whether this server has caught up, because after a restart its log may be complete and no new entry would trigger
+            // the check.
             let applied = index(owner.raft.metrics().borrow_watched().last_applied.as_ref());
             owner.complete_with(applied);
         });
@@ -36,7 +37,8 @@ impl Shared {
 
     async fn request_admission(self: &Arc<Self>, target: ServerId, committed: Option<LogId>) {
         let peer = self.server_metrics.borrow_watched().membership_config.get_node(&target).cloned();
-        // Without a log there is no membership to supply the address, so the transport resolves the ID.
+        // A server without a log knows no addresses from the Raft membership. Pass an empty one, and the transport looks it up by server
+        // ID.
         let peer = peer.unwrap_or_else(Peer::default);
         // Allow extra time, because the leader first confirms its quorum and then waits for every other voter.
         let limit = self.confirm_limit * 3;
@@ -46,7 +48,8 @@ impl Shared {
                 tracing::info!(server = %target, until, "the disk was empty at startup; catching up from the other servers");
                 self.disk_guard.admit(until, alone.then_some(target));
             }
-            // A leader on the first release does not support admission, so catch up to its commit index.
+            // The leader runs the first release, which has no admission protocol. Treat this server as admitted, and catch up to the
+            // leader's commit index.
             Err(TransportError::Unsupported(_)) if committed.is_some() => {
                 self.disk_guard.admit(index(committed.as_ref()), None);
             }
@@ -59,9 +62,8 @@ impl Shared {
         let (leads, others, counts, alone) = {
             let metrics = self.server_metrics.borrow_watched();
             let (now, committed_config) = (&metrics.membership_config, &metrics.committed_membership_config);
-            // If the requester and this server are the only voters, every commit (including a membership change) needs both, so this
-            // server has all committed entries. During joint consensus, the pair must be one of the voter sets of both the current and the
-            // committed membership.
+            // If the requester and this server are the only voters, every commit needed both, so this server has all committed entries.
+            // During joint consensus, the two must form a voter set in both the current and the committed membership.
             let two = BTreeSet::from([self.id, id]);
             let (now_sets, committed_sets) = (now.get_joint_config(), committed_config.get_joint_config());
             let alone =
@@ -78,7 +80,7 @@ impl Shared {
             self.askers.lock().insert(id, requested_at);
             let acked = !counts
                 || timeout(self.confirm_limit, self.await_acks(requested_at, &others)).await == Ok(true);
-            // If all other voters have acknowledged us, no separate quorum check is needed, unless some of them have also lost their disks.
+            // Acknowledgements from all other voters already prove a quorum, unless some of those voters have lost their disks too.
             let needs_majority =
                 !alone && (!counts || others.iter().any(|id| self.has_requested_since(requested_at, id)));
             if !acked || (needs_majority && self.confirm_leader().await.is_err()) {
@@ -134,7 +136,7 @@ impl Shared {
         }
     }
 
-    /// Handles the leader's report that this server lacks entries that it acknowledged.
+    /// Called when the leader reports that this server lacks entries that it once acknowledged, so its disk was lost or rolled back.
     pub(crate) async fn lose_past(self: &Arc<Self>) {
         if !self.disk_guard.is_complete() {
             return;
@@ -162,7 +164,7 @@ impl Shared {
         self.may_lead_again();
     }
 
-    /// Lets this server vote once it has applied the missing entries. Reaching the target log length is not enough, because unapplied
+    /// Lets this server vote again once `applied` reaches its catch-up target. Appending the entries is not enough, because unapplied
     /// entries could still differ from the leader's.
     pub(crate) fn complete_with(self: &Arc<Self>, applied: u64) {
         // Use a separate task, so that a slow disk does not delay status updates.

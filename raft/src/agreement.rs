@@ -1,9 +1,8 @@
-//! Keeps clusters apart: the servers agree on an [`Identity`], and reject servers with a different identity.
+//! Keeps clusters apart: the servers agree on an [`Identity`], and reject servers with a different one.
 //!
-//! A leader without an agreed identity proposes an identity to every member. It is agreed once all members have stored it. Any later leader
-//! has therefore stored that identity too and proposes it again, so a cluster never gets two identities. A member that runs an earlier
-//! release delays the agreement until it is upgraded or removed. Followers learn of the agreement from the leader's next entries or
-//! heartbeat.
+//! A leader whose cluster has no identity proposes one, and it is agreed once all members have stored it. Any later leader has stored it
+//! too and proposes it again, so a cluster never gets two identities. A member that runs an earlier release delays the agreement until it
+//! is upgraded or removed. Followers learn of the agreement from the leader's next entries or heartbeat.
 
 use crate::{
     AdminError, Peer, ServerId, TransportError,
@@ -51,7 +50,8 @@ impl Shared {
         self.cluster.refused(from, theirs);
         Some(match theirs {
             Some(_) => Response::OtherCluster(ours),
-            // Use a generic error, because a sender without an identity may run an earlier release.
+            // Respond with a generic error, because a sender without a cluster identity may run an earlier release that cannot decode the
+            // specific one.
             None => Response::Failed(format!("it holds the Raft log of another cluster; {REMEDY}")),
         })
     }
@@ -142,8 +142,8 @@ impl Shared {
         let members = self.member_ids();
         let call = |request| self.caller.call(id, peer, request, self.confirm_limit);
         let answer = match call(Request::Identify).await {
-            // Earlier releases do not support `Identify`. Their response to `ReadPoint` names their leader, which identifies the cluster
-            // too.
+            // An earlier release does not support `Identify`, so send `ReadPoint` instead. Its response names the leader, which identifies
+            // the cluster.
             Err(TransportError::Unsupported(_)) => call(Request::ReadPoint).await,
             answer => answer,
         };

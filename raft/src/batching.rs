@@ -1,6 +1,6 @@
-//! Briefly delays a batch of writes or reads, so that the previous batch's clients can add their next requests.
+//! Briefly delays a batch of writes or reads, so that the clients of the previous batch can add their next requests to it.
 //!
-//! Busy clients would otherwise split into two alternating groups, and need twice as many rounds.
+//! Otherwise busy clients would split into two groups that take turns, which doubles the number of batches.
 
 use std::time::Duration;
 use tokio::{sync::mpsc, time::Instant};
@@ -11,17 +11,18 @@ const GATHER_TURNS: usize = 4;
 const GATHER_WAIT: Duration = Duration::from_millis(1);
 /// Added to `GATHER_WAIT` per request in the previous batch: roughly the time for one response and the client's next request.
 const GATHER_WAIT_EACH: Duration = Duration::from_micros(40);
-/// Cap on the total wait, which a trickle of requests would otherwise use in full.
+/// The longest that a batch waits for more requests. Without it, a steady trickle of requests would keep extending the wait.
 const GATHER_WAIT_MAX: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Previous {
     pub size: usize,
-    /// Whether the next batch began before this one was answered. If so, this batch's clients have not sent their next requests yet.
+    /// Whether the next batch began before this one completed. If so, this batch's clients cannot have sent their next requests yet.
     pub overlaps: bool,
 }
 
-/// Grows a nonempty batch to at most `max` requests. Waits only if clients of the previous batch are missing.
+/// Adds queued requests to a nonempty batch, up to `max`. It waits for more only if some clients of the previous batch have not sent one
+/// yet.
 pub(crate) async fn fill<T>(
     batch: &mut Vec<T>,
     max: usize,

@@ -1,8 +1,8 @@
-//! Decides when this server may campaign.
+//! Decides when this server may start an election.
 //!
-//! A vote needs one fsync on the candidate and then one on each voter. If that exceeds the election timeout, every election would be
-//! superseded by the next. So a server neither campaigns nor grants pre-votes while it syncs a vote, and for a multiple of that time
-//! afterwards (a *hold*). On a fast disk this is a few milliseconds, and has no effect.
+//! A vote needs an fsync on the candidate and then on each voter. If that takes longer than the election timeout, each election would be
+//! superseded by the next. So while a server syncs a vote, and for a multiple of that time afterwards, it neither campaigns nor grants
+//! pre-votes. On a fast disk this pause is a few milliseconds.
 
 use crate::machine::Raft;
 use faults::Fault;
@@ -99,7 +99,7 @@ impl Candidacy {
         self.state.lock().is_enabled
     }
 
-    /// Whether no election is in progress here, and this server could take part in a new one.
+    /// Whether this server could take part in a new election, and is not still busy with an earlier one.
     pub(crate) fn is_ready(&self) -> bool {
         self.state.lock().is_ready()
     }

@@ -27,7 +27,7 @@ pub(crate) struct Cluster {
     pub(crate) stored: tokio::sync::Mutex<Option<Stored>>,
     pub(crate) agreed: Mutex<Option<Identity>>,
     pub(crate) id: watch::Sender<Option<ClusterId>>,
-    /// Set if the cluster was recovered without this server. Holds the recovered cluster's `Identity::lineage`.
+    /// Set if a quorum recovery excluded this server. Holds the `Identity::lineage` of the recovered cluster.
     pub(crate) superseded_by: SetOnce<u64>,
     pub(crate) refusals: AtomicU64,
     logged_at: Mutex<Option<Instant>>,

@@ -99,7 +99,7 @@ impl Shared {
         }
     }
 
-    /// If so many voters have a disk problem of severity `at_least` or worse that no healthy majority remains, returns one such voter.
+    /// Returns a voter with a disk problem of severity `at_least` or worse, but only if such voters leave no healthy majority.
     fn quorum_lost_to(&self, at_least: DiskProblem) -> Option<(ServerId, DiskProblem)> {
         let members = self.server_metrics.borrow_watched().membership_config.clone();
         let problem = |id: &ServerId| Some((*id, self.disk_problem(*id).filter(|p| *p >= at_least)?));
@@ -115,9 +115,10 @@ impl Shared {
             return None;
         }
         let adds_data = writes::adds_data(command, &self.published.store.load());
-        // The leader reserves twice as much log space as a follower, because their segments fill up at different entries.
+        // The leader requires twice as much free log space as a follower does, because a follower's segment may fill up earlier than its
+        // own.
         let has_room = self.log.has_room(bytes, 2);
-        // Logins must leave five times a follower's reserve, so that they cannot use up the space that deletions need on a full disk.
+        // Logins require even more free log space, so that they cannot use up the reserve that deletions need on a full disk.
         let fits = if writes::is_login(command) { self.log.has_room(bytes, 5) } else { has_room };
         let own = self.disk_problem(self.id).filter(|problem| {
             (!fits && problem.refuses_data())

@@ -29,7 +29,8 @@ enum State {
 
 struct Inner {
     state: State,
-    /// The other voter in a two-voter cluster. That voter holds every committed entry, so voting for it is always safe.
+    /// The other voter, if the cluster has exactly two. It holds every committed entry, so voting for it is safe even with an incomplete
+    /// log.
     only_peer: Option<ServerId>,
     requesting: bool,
 }
@@ -89,8 +90,8 @@ impl DiskLossGuard {
         inner.state == State::Complete || inner.only_peer == Some(candidate)
     }
 
-    /// Claims the right to request admission or to finish catch-up. Returns false if either is already in progress. After true, the caller
-    /// must call [`Self::end_request`].
+    /// Marks an admission request, or the end of catch-up, as in progress. Returns false if one already is. Otherwise the caller must later
+    /// call [`Self::end_request`].
     pub(crate) fn begin_request(&self) -> bool {
         !std::mem::replace(&mut self.inner.lock().requesting, true)
     }

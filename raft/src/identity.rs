@@ -17,7 +17,7 @@ const FILE_BYTES_MAX: usize = 128;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Identity {
     pub(crate) cluster: ClusterId,
-    /// Identifies a branch of the cluster's history. It changes when a recovery excludes servers, whose logs may then diverge.
+    /// Distinguishes the cluster before and after a quorum recovery that excluded servers, whose logs may since have diverged.
     pub(crate) lineage: u64,
 }
 

@@ -1,6 +1,6 @@
-//! How far a follower's state lags behind the leader's commit index, in time.
+//! Measures how far, in time, a follower's state lags behind the leader's commit index.
 //!
-//! Heartbeats reach a follower whose disk or link cannot keep up, so the last contact says nothing about the age of its state.
+//! The time since the last leader contact does not show this, because heartbeats still reach a follower that cannot keep up.
 
 use std::time::Duration;
 use tokio::time::Instant;

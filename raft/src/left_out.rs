@@ -1,7 +1,7 @@
 //! Stops a server that was excluded by a quorum recovery.
 //!
-//! Such servers can elect a leader among themselves, and would acknowledge writes that the recovered cluster never sees. A server
-//! that learns of a later recovery records it in the name of an empty marker file, exits, and refuses to restart.
+//! Such servers can elect a leader among themselves, and would acknowledge writes that the recovered cluster never sees. A server that
+//! learns of the recovery creates a marker file, exits, and refuses to restart while that file exists.
 
 use crate::{shared::Shared, storage::Storage};
 use std::{io, sync::Arc};

@@ -1,9 +1,8 @@
 //! The log clock, in which key TTLs and lock delays are measured.
 //!
-//! Their deadlines are stored as a proposal's timestamp plus a duration. If that timestamp were the leader's wall time, a clock step
-//! or leader change would shift every deadline. So each server extrapolates from the timestamps of applied entries with its monotonic
-//! clock. The log clock never runs fast, and stops while no server is running. A new leader resets it to wall time when no deadline
-//! is pending.
+//! A deadline is stored as a log entry's timestamp plus a duration. If that timestamp were the leader's wall time, a clock step or leader
+//! change would shift every deadline. Instead, each server extrapolates from the timestamps of applied entries with its monotonic clock.
+//! The log clock stops while no server is running. A new leader resets it to wall time if no deadline is pending.
 
 use crate::{
     log_store::LogStore,
@@ -86,8 +85,8 @@ impl LogClock {
         self.anchor.lock().map_or_else(|| self.wall.unix_ms(), Anchor::now)
     }
 
-    /// Returns the current log time on the leader of `term`, once it has applied all earlier terms. `last_deadline` returns the latest TTL
-    /// or lock delay deadline in the state.
+    /// Returns the current time of the log clock, on the leader of `term`. Call it only after all entries of earlier terms are applied.
+    /// `last_deadline` returns the latest TTL or lock delay deadline in the state.
     pub(crate) fn lead(&self, term: u64, last_deadline: impl FnOnce() -> Option<u64>) -> u64 {
         if faults::on(Fault::WallClockDeadlines) {
             return self.wall.unix_ms();
@@ -108,7 +107,8 @@ impl LogClock {
     /// The timestamp to put on the log entry for `command`. `now` comes from [`Self::lead`].
     pub(crate) fn stamp(&self, command: &Command, now: u64) -> u64 {
         match command {
-            // A forward step of the wall clock must not permanently delete unexpired tokens.
+            // Expire tokens by the earlier of the two clocks, so that a forward jump of the wall clock does not delete tokens that are
+            // still valid.
             Command::Acl(acl) if matches!(**acl, AclCommand::TokensExpire { .. }) => {
                 now.min(self.wall.unix_ms())
             }

@@ -10,8 +10,8 @@ use faults::Fault;
 use openraft::EntryPayload;
 use std::io;
 
-/// Describes the loss if the log ends before `recorded`. Earlier releases did not record the log's end, so for their data only the loss of
-/// the whole log is detected.
+/// If the log ends before its `recorded` end, describes what is missing. Earlier releases did not record the end, so with their data only
+/// the loss of the whole log is detected.
 pub(crate) fn missing(recorded: Option<LogEnd>, found: LogEnd, has_snapshot: bool) -> Option<String> {
     let description = match recorded {
         _ if faults::on(Fault::LostLogUnnoticed) => return None,

@@ -55,7 +55,7 @@ impl Opened {
         let check_format = |found: &Recovered| found.is_understood(config.format, snapshot_index, dir);
         let found = wal::recover(&segments, config.cache_bytes, check_format)?;
         snapshots.tidy().map_err(io)?;
-        // After a process crash, the last change to the disk-loss marker or the identity may be only in the page cache.
+        // Sync the directory, because after a process crash the last change to the marker or identity file may be only in the page cache.
         storage.files.sync_dir(dir).map_err(io)?;
         found.continues(snapshot_index, &dir.join("snapshots"))?;
         let pristine = newest.is_none() && found.is_empty();
@@ -79,7 +79,8 @@ impl Opened {
         }
         let disk_guard = DiskLossGuard::load(storage.files.clone(), dir.clone(), pristine || lost.is_some())
             .map_err(io)?;
-        // Record the log's new end only after `DiskLossGuard` has persisted any loss, or a crash could erase the evidence of that loss.
+        // Record where the log now ends only after `DiskLossGuard` has persisted any loss of entries. Otherwise a crash could hide that
+        // loss.
         segments.mark_end();
         // The identity belongs to the log, so discard it if the log is empty.
         if pristine {

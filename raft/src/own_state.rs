@@ -46,8 +46,8 @@ async fn catch_up(shared: &Shared) {
     }
 }
 
-/// Persists the commit index once the log is idle. Normally it is saved with the next entry, and without it a server that restarts with no
-/// leader would not apply the last write.
+/// Persists the commit index once the log is idle. It is normally saved with the next entry, so without this a server that restarts and
+/// finds no leader would not apply the last write.
 async fn save_commit_index(shared: &Shared) {
     let mut applied = shared.published.applied.subscribe();
     while applied.changed().await.is_ok() {

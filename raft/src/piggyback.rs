@@ -9,7 +9,8 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a commit-only request waits to be superseded by a request with entries. It does not wait if writes are further apart.
+/// How long a request that carries only a commit index waits for a request with entries to replace it. It waits only during a burst of
+/// writes.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// Drops commit-only requests that are superseded within [`COMMIT_DELAY`].

@@ -1,7 +1,7 @@
 //! Hands proposals to openraft in batches.
 //!
-//! A log sync, a round trip to each follower and a published version cost about the same for one entry as for many. Proposals
-//! that arrive while a batch is being committed would wait for its sync and round trip anyway, so they form the next batch.
+//! A batch of entries costs about as much to sync and replicate as a single entry. Proposals that arrive while one batch is being committed
+//! would have to wait for it anyway, so they form the next batch.
 
 use crate::{
     batching::{self, Previous},
@@ -36,7 +36,7 @@ pub(crate) async fn run(shared: Arc<Shared>, queue: mpsc::Receiver<Queued>) {
 async fn submit(shared: &Shared, mut queue: mpsc::Receiver<Queued>) {
     let mut commits = shared.raft.watch_commit_progress();
     let mut batch = Vec::new();
-    // The previous batch's size and last index, and the time until which that batch delays the next batch.
+    // The previous batch's size and last log index, and how long the next batch waits at most for it to commit.
     let (mut size, mut last, mut until) = (0, 0, Instant::now());
     while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
         if size < BATCH_MAX && batch.len() < BATCH_MAX {

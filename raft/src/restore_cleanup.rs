@@ -9,7 +9,8 @@ use types::command::Command;
 /// A restore is discarded after one to two such periods without a new chunk.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Discards a restore whose agent has stopped sending. Its chunks would take memory and hold back snapshots until the leader changes.
+/// Discards a snapshot restore whose agent has stopped sending chunks. Otherwise the chunks would occupy memory, and block Raft snapshots,
+/// until the leader changes.
 pub(crate) async fn discard_stalled(raft: RaftHandle, stop: Shutdown) {
     let mut seen = None;
     while stop.sleep(STALL_TIMEOUT).await {
@@ -23,8 +24,8 @@ pub(crate) async fn discard_stalled(raft: RaftHandle, stop: Shutdown) {
     }
 }
 
-/// Snapshots and purges the log after a restore ends. A restore has too few entries to trigger a snapshot, so every restart would
-/// reapply it.
+/// Takes a Raft snapshot and purges the log after a restore ends, so that a restart need not replay the restore. Its few large entries
+/// would not trigger a snapshot by themselves.
 pub(crate) async fn purge_ended(shared: Arc<Shared>) {
     let mut wanted = shared.published.restores.purge.subscribe();
     let purging = async {
@@ -35,8 +36,7 @@ pub(crate) async fn purge_ended(shared: Arc<Shared>) {
             if shared.raft.metrics().wait_until(|m| index(m.last_applied.as_ref()) >= upto).await.is_err() {
                 return;
             }
-            // Do not force the snapshot: if another restore has started, the snapshot should wait instead of including that restore's
-            // chunks.
+            // Do not force the Raft snapshot: if another restore has started, it should wait rather than include that restore's chunks.
             if let Err(error) = shared.snapshot_up_to(upto, false).await {
                 tracing::warn!(%error, "a restore stays in the Raft log until the next snapshot");
             } else if shared.raft.trigger().purge_log(upto).await.is_err() {

@@ -62,8 +62,8 @@ impl Restores {
         (bytes >= PURGE_BYTES_MIN).then_some(last)
     }
 
-    /// Returns a reason to reject `command`. This protects a restore in progress, which a new restore's first chunk would discard even if
-    /// the new archive turns out to be corrupt.
+    /// Returns a reason to reject `command` if it would start a restore while another is in progress. Starting one discards the other, even
+    /// if the new archive turns out to be corrupt.
     pub(crate) fn refusal(&self, command: &Command, state: impl FnOnce() -> Arc<Store>) -> Option<Str> {
         let Command::RestoreChunk { id, at: 0, .. } = command else { return None };
         let is_other = state().restore_progress().is_some_and(|(running, _)| running != *id);

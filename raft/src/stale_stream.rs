@@ -1,7 +1,7 @@
-//! Ends a replication stream whose next entries have been purged.
+//! Ends a replication stream whose next entries have been purged from the log.
 //!
-//! openraft replans replication only when a stream has sent every entry or has failed. If the entries that a stream needs are purged after
-//! a snapshot, the stream sends empty requests, which the follower accepts. The stream would then never finish or fail.
+//! openraft switches to a snapshot only after the stream finishes or fails. Without its entries, the stream sends empty requests that the
+//! follower accepts, so it would do neither.
 
 use crate::type_config::C;
 use futures_util::{Stream, StreamExt, stream};

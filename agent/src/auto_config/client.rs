@@ -63,7 +63,7 @@ pub(crate) struct Client {
     pub(super) file: PathBuf,
     pub(super) loader: Loader,
     disk: disk::Queue,
-    /// Whether `saved` has changes that are not yet on disk. Only then is the file rewritten, so a file from Consul stays intact.
+    /// Whether `saved` has changes that are not yet on disk. An unchanged file is never rewritten, which preserves one that Consul wrote.
     pub(super) is_new: bool,
     /// Whether the last [`Self::save`] failed.
     pub(super) is_unsaved: bool,
@@ -97,8 +97,8 @@ impl Client {
     }
 }
 
-/// Returns the complete configuration, from the data directory or else from a server, and retries until it has one. `None` means
-/// that the agent starts with its `local` configuration alone.
+/// Returns the complete configuration. It uses the `auto_config` settings saved in the data directory, or else retries the servers until
+/// one sends them. `None` means that the agent starts with its `local` configuration alone.
 pub(crate) async fn prepare(
     local: &RuntimeConfig,
     loader: &Loader,
@@ -159,14 +159,15 @@ pub(crate) async fn prepare(
     }
 }
 
-/// Whether this agent has run before without `auto_config`, which earlier releases ignored. It must then still start without it.
+/// Whether this agent has run before without settings from `auto_config`. Earlier releases ignored that block, so such an agent must still
+/// start if it gets no settings.
 fn ran_without(local: &RuntimeConfig, data: &DataDir) -> bool {
     let exists = |name| data.path(name).exists();
     let self_sufficient = !local.join.lan.is_empty() || local.tls.internal_rpc.cert_file.is_some();
     self_sufficient && exists("serf/local.snapshot") && !exists(FILE) && !exists(USED_FILE)
 }
 
-/// Deletes the keyring file if its primary key is not the one that the servers sent. The file would override the new key.
+/// Deletes the gossip keyring file if its primary key differs from the key that the servers sent, because the file would take precedence.
 fn discard_stale_keyring(path: &Path, config: &RuntimeConfig, received: &Received) -> Result<(), String> {
     let Some(key) = received.gossip_key().filter(|key| **key == config.gossip.encrypt) else { return Ok(()) };
     let ring = read_text(path).ok().and_then(|text| Keyring::from_json(&text).ok());

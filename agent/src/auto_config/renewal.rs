@@ -21,8 +21,8 @@ const ROTATION_SPREAD_S: i64 = 30;
 const INTERVAL_MIN_S: i64 = 30;
 
 impl Client {
-    /// Renews the certificate before it expires, after a root rotation, and immediately if it lacks a configured SAN or servers
-    /// reject it.
+    /// Starts renewing the certificate before it expires and after a root CA rotation. A certificate that lacks a configured SAN, or that
+    /// the servers reject, is renewed immediately.
     pub(crate) fn start_renewals(self, agent: &Arc<Agent>, pool: &Pool) {
         let (tasks, agent, pool) = (&agent.base.tasks, agent.clone(), pool.clone());
         tasks.spawn_critical("auto_config", async move {
@@ -94,8 +94,8 @@ impl Client {
         }
     }
 
-    /// Renews with the agent token. Falls back to the intro token if the certificate is expired or rejected, or the agent token is
-    /// denied.
+    /// Renews the certificate, authenticating with the agent token. Uses the intro token instead if the agent token is denied, or if the
+    /// certificate has expired or been rejected.
     async fn renew(&mut self, agent: &Agent, pool: &Pool, is_refused: bool) -> Result<(), String> {
         let (base, config) = (&agent.base, agent.base.config.load_full());
         let (key, csr) =

@@ -1,4 +1,5 @@
-//! The data that a client has received. The JSON is a subset of Consul's `auto-config.json`, so Consul's file can also be read.
+//! The settings and certificate that a client agent received through `auto_config`. The JSON is a subset of Consul's `auto-config.json`, so
+//! Consul's file can also be read.
 
 use crate::data_dir::read_text;
 use config::{RuntimeConfig, merge::Value, settings::NodeSettings};
@@ -151,7 +152,7 @@ impl Received {
     pub(super) fn settings(&self) -> Vec<(&'static str, Value)> {
         let (acl, tls) = (&self.acl, &self.tls);
         let text = |text: &str| Value::Text(Str::new(text));
-        // Accept only plain addresses: an auto-join query, or a template that expands to one, could run a program.
+        // Accept only plain socket addresses from the servers. A `retry_join` entry such as `exec=…` would run a program on this client.
         let servers =
             self.gossip.servers.iter().filter(|server| server.parse::<std::net::SocketAddr>().is_ok());
         let mut all = vec![
@@ -215,7 +216,7 @@ impl Saved {
             && wanted.ip_sans.iter().all(|ip| cert.addresses.contains(ip))
     }
 
-    /// Rejects saved data that was issued to another node or has expired.
+    /// Rejects a saved certificate that was issued to another node or has expired.
     pub(super) fn check(&self, node: &NodeSettings, now: i64) -> Result<(), String> {
         let Received { datacenter, node_name, partition, .. } = &self.config;
         let tenancy = Tenancy::new(partition, "");

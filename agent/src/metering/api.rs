@@ -33,7 +33,7 @@ pub struct ApiMeter {
 }
 
 impl ApiMeter {
-    /// Creates the meter. `server` is whether this agent serves reads itself.
+    /// Creates the meter. `server` is whether this agent is a server rather than a client.
     pub fn new(metrics: &Metrics, server: bool) -> Self {
         let refused = if server { "rpc.rate_limit.exceeded" } else { "client.rpc.exceeded" };
         Self {

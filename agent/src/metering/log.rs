@@ -77,7 +77,7 @@ impl Kinds {
                 None => return,
             },
             Command::Batch(commands) => {
-                // A batch of session destroys comes only from the leader's TTL expiry.
+                // Count a batch of session destroys as one TTL expiry, because only the leader's expiry task sends such a batch.
                 match commands.first() {
                     Some(Command::SessionDestroy { .. }) => self.0[5] += 1,
                     _ => commands.iter().for_each(|c| self.count(c)),

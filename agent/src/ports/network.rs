@@ -28,7 +28,7 @@ impl Agent {
         let request =
             DeskRequest::FireInPartition { partition: Str::new(partition.partition()), event: event.clone() };
         let answer = self.service.desk(datacenter, token, request).await;
-        // Fall back to the default gossip pool, the only one that agents of earlier releases know.
+        // A server of an earlier release cannot decode the request. Fall back to the default gossip pool, the only one that it knows.
         if matches!(answer, Err(RequestError::Malformed(_))) {
             return in_default_pool().await;
         }

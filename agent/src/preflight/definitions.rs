@@ -20,7 +20,7 @@ pub(super) fn check(config: &RuntimeConfig) -> Result<(), StartError> {
 
 /// Adds the file and line of the definition that caused `error`, if a definition caused it.
 pub(crate) fn explain(config: &RuntimeConfig, error: &LocalError) -> String {
-    // The error identifies the definition only by name, and names may repeat, so search for its position.
+    // Find the failing definition's position by binary search, because the error has only its name, which may not be unique.
     let counts: Vec<_> = (1..=config.services.len() + config.checks.len()).collect();
     let index = counts.partition_point(|count| register(config, *count).as_ref() != Err(error));
     let block = config.written.blocks("services").chain(config.written.blocks("checks")).nth(index);

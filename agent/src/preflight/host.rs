@@ -1,6 +1,7 @@
-//! Checks the agent's host requirements. `validate` may run on another host or as another user, so these are warnings.
+//! Checks that this host meets the agent's requirements. Failures are only warnings, because `validate` may run on another host or as
+//! another user.
 //!
-//! Nothing is written, locked, bound or sent, because the agent that is about to be replaced may be running.
+//! The checks write, lock, bind and send nothing, because an agent with the same configuration may be running.
 
 use super::sockets;
 use crate::{

@@ -66,7 +66,7 @@ async fn script(mut command: Command, index: &str, json: &str) -> Result<(), Str
     let drain = async {
         let _ = (&mut output).take(OUTPUT_BYTES as u64).read_to_end(&mut kept).await;
         let _ = tokio::io::copy(&mut output, &mut tokio::io::sink()).await;
-        // Completion depends on the handler's exit, not on EOF, because its children may hold the pipe open.
+        // Never complete this future: the caller waits for the handler to exit instead, since its children may keep the pipe open.
         std::future::pending::<()>().await;
     };
     let status = tokio::select! {

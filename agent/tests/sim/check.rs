@@ -20,7 +20,7 @@ pub const REGISTER: &str = "register";
 
 macro_rules! marks {
     ($($name:ident)*) => {
-        /// A coverage mark for a rare state, which shows that a sweep has exercised it.
+        /// A rare state that a simulation has reached. The tests use these marks to check that the seeds cover every such state.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Mark { $($name,)* }
         pub const MARKS: &[Mark] = &[$(Mark::$name,)*];
@@ -66,7 +66,7 @@ struct Inner {
     clusters: BTreeMap<&'static str, ClusterId>,
     /// The reporting server and its state digest, by datacenter and index.
     digests: BTreeMap<(&'static str, u64), (String, u64)>,
-    /// Whether each token seen in a datacenter has been deleted there.
+    /// For each ACL token that was read in a datacenter, whether it has since been seen deleted there.
     tokens: BTreeMap<(&'static str, Str), bool>,
     delayed_locks: Vec<String>,
     marks: Marks,
@@ -217,7 +217,7 @@ impl Journal {
     /// Checks that reads and writes are linearizable in log order, and that no acknowledged write is lost.
     pub fn verify(&self, store: &Store, has_restores: bool) {
         let mut events = self.0.lock().events.clone();
-        // After a restore, row indexes are offset from the log indexes that acknowledge writes.
+        // A restore shifts the indexes of stored rows, so take each write's index from its row instead of its acknowledgement.
         for event in events.iter_mut().filter(|_| has_restores) {
             if let Done::Write { name, index: Some(index) } = &mut event.done {
                 *index = get(store, name).map_or(*index, |(create, ..)| create.max(*index));

@@ -113,7 +113,7 @@ pub async fn heal(world: &Arc<World>) {
     world.note("healed");
 }
 
-/// Describes an externally visible problem that remains in `datacenter`.
+/// Describes a problem that clients of `datacenter` can still observe, or returns `None` if it has fully recovered.
 async fn missing(world: &World, datacenter: &str) -> Option<String> {
     let hosts = world.find(|host| host.datacenter == datacenter);
     let agents =

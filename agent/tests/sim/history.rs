@@ -38,7 +38,7 @@ pub struct History {
     pub trace: Vec<String>,
     /// The applications' operations.
     pub operations: Vec<String>,
-    /// The coverage marks that the run hit.
+    /// The rare states that the run reached.
     pub marks: Marks,
 }
 

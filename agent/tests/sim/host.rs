@@ -152,7 +152,7 @@ pub fn storage(files: &MemFiles, delay: Duration) -> Storage {
     Storage { files: Arc::new(files.clone()), dir: "/raft".into(), driver: Driver::Simulated { delay } }
 }
 
-/// Builds the configuration for the address index `address_index`: the shared settings, overridden by `own`.
+/// Builds an agent's configuration from the shared settings, overridden by `own`. `address_index` selects its IP address.
 pub fn configuration(address_index: usize, shape: &Shape, own: &str) -> config::RuntimeConfig {
     let tokens =
         ["initial_management", "agent", "default", "replication"].map(|name| format!("{name} = {SECRET:?}"));

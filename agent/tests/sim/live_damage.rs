@@ -1,4 +1,4 @@
-//! Corrupts the files of a running server, which must repair them automatically. Only slowness faults are active meanwhile.
+//! Corrupts the files of a running server, which must repair them automatically. The only other faults meanwhile are slow disks and links.
 
 use crate::{
     check::Mark,

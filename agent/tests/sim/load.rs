@@ -37,7 +37,7 @@ use types::{
 
 /// A TTL that outlasts the run.
 const LONG_TTL: Duration = Duration::from_secs(1800);
-/// A value size that takes over 2 s to transmit on the slower half of the slow links.
+/// The size of a large KV value. It takes over 2 s to transmit on about half of the throttled links.
 const LARGE_BYTES: usize = 500_000;
 const MAX_STALE: Duration = Duration::from_secs(1);
 /// A stale read must see all writes older than this: [`MAX_STALE`], plus 5 s of follower lag, plus 1 s of message delay.
@@ -253,7 +253,8 @@ impl Application {
     }
 
     async fn read_stale(&self, agent: &Agent) {
-        // Extend the staleness bound by the longest pause: a resumed host takes delayed heartbeats for current ones.
+        // Add the longest host pause to the staleness bound, because a resumed server mistakes the heartbeats queued meanwhile for recent
+        // ones.
         let paused = if self.world.shape.has(Kind::Pause) { PAUSE_MAX } else { Duration::ZERO };
         let is_old = |(_, at): &&(String, Instant)| at.elapsed() >= STALE_BOUND + paused;
         let Some((key, at)) = self.written.iter().rfind(is_old) else { return };

@@ -198,7 +198,7 @@ impl Net {
     /// Waits for the time that a bandwidth-limited link needs to send its queue and then `bytes`.
     async fn transmit(&self, from: IpAddr, to: IpAddr, bytes: usize) {
         let Some(bits) = self.bits(from, to) else { return };
-        // Round up, so that random signature lengths rarely affect a run.
+        // Round the size up, so that the random lengths of signatures rarely change the timing and a seed stays reproducible.
         let takes = Duration::from_micros(bytes.next_multiple_of(SEGMENT / 3) as u64 * 8_000_000 / bits);
         let now = Instant::now();
         let sent = {

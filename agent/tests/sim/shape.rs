@@ -60,7 +60,7 @@ pub struct Shape {
     pub has_wrong_clocks: bool,
     /// How many faults are active at a time.
     pub nemeses: usize,
-    /// The enabled fault kinds. They are few, so that each occurs often and none masks the others.
+    /// The fault kinds enabled for this run. Only a few are, so that each occurs often and none masks the others.
     pub kinds: Vec<Kind>,
 }
 

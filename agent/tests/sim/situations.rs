@@ -1,4 +1,4 @@
-//! Scenarios that start from a healthy cluster. Most runs end with one.
+//! Scripted scenarios that start from a healthy cluster. Most simulation runs finish with one of them.
 
 use crate::{
     check::{Mark, get},
@@ -120,7 +120,7 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
         (Duration::from_secs(rng.random_range(2..10)), Instant::now() + Duration::from_secs(15));
     let readers = [at, SERVERS, SERVERS + 1].map(|host| async move {
         let Some(agent) = world.agent(host) else { return };
-        // Until the other servers return, a client finds the empty server only through a manual join.
+        // Join the client to the wiped server explicitly, because it cannot discover that server while the others are down.
         let _ = agent.gossip().join(&[ip(at).to_string()]).await;
         while Instant::now() < end {
             match read(world, &agent, Consistency::Stale, 0).await {

@@ -231,7 +231,7 @@ impl World {
         })
     }
 
-    /// Checks an unrequested exit. No simulated fault is fatal, so a server may exit only if a quorum recovery excluded it.
+    /// Checks a server that exited on its own. That is allowed only if a quorum recovery excluded it, because no simulated fault is fatal.
     fn exited(&self, at: usize) {
         if self.host(at, |host| host.is_left_out) {
             self.journal.mark(Mark::LeftOutServerExited);
@@ -244,7 +244,7 @@ impl World {
     async fn watch(self: Arc<Self>, at: usize, raft: RaftHandle, end: Shutdown) {
         let (name, datacenter) = self.host(at, |host| (host.name.clone(), host.datacenter));
         let (mut status, mut last) = (raft.status(), 0);
-        // A lag of 30 entries exceeds the leader's trailing logs, so this server needs a snapshot.
+        // A follower this far behind the leader's snapshot cannot catch up from the retained log, so it must receive the snapshot.
         if self
             .leader(datacenter)
             .is_some_and(|leader| leader.status_now().snapshot > raft.status_now().last_log + 30)
@@ -279,7 +279,7 @@ impl World {
         self.note(&format!("{} gets an empty disk", self.name(at)));
         self.host(at, |host| {
             (host.files, host.is_damaged, host.is_left_out) = (MemFiles::new(), false, false);
-            // With `bootstrap_expect = 1` and an empty disk, the host could bootstrap a second cluster.
+            // Reset `bootstrap_expect = 1`, or the server could bootstrap a second cluster from its empty disk.
             host.expect = if host.expect == 1 { 0 } else { host.expect };
         });
     }

@@ -24,8 +24,9 @@ fn covers_imports(topic: &Topic) -> bool {
 }
 
 impl Store {
-    /// Index at which a topic last changed. Only a restore can lower it. It may advance spuriously: the topic of a missing
-    /// object advances whenever an object of that kind is deleted.
+    /// The Raft index at which a topic last changed. Only a snapshot restore can lower it.
+    ///
+    /// It may advance without a change: the topic of a missing object advances whenever any object of that kind is deleted.
     pub fn topic_index(&self, topic: &Topic) -> u64 {
         let index = self.stored_index(topic).max(self.lineage.floor);
         if covers_imports(topic) { index.max(self.peerings.index.dropped) } else { index }

@@ -86,9 +86,9 @@ fn in_any_namespace(topic: Topic) -> SmallVec<[Topic; 2]> {
     }
 }
 
-/// The topics that a blocking query subscribes to. The next change to the query's result in `store` notifies at least one topic.
+/// The topics that a blocking query subscribes to. The next change to the query's result in `store` notifies at least one of them.
 ///
-/// Narrower than [`topics_of`] for proxy queries, so that a write wakes only the affected proxies.
+/// For proxy queries these are narrower than [`topics_of`], so that a write wakes only the affected proxies.
 #[expect(clippy::wildcard_enum_match_arm, reason = "`topics_of` is exhaustive and always sufficient")]
 pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
     match query {

@@ -118,8 +118,8 @@ impl Store {
         tables.flat_map(|(_, table)| CHAIN_KINDS.into_iter().flat_map(move |kind| table.list(Some(kind))))
     }
 
-    /// The services that a wildcard export matches, by tenancy and case-folded name: typical services, sidecar destinations and
-    /// discovery chains.
+    /// The services that a wildcard export matches, keyed by tenancy and case-folded name. They include non-proxy services, the
+    /// destinations of sidecars, and services that have a discovery chain.
     fn exportable(&self, home: &Tenancy) -> BTreeMap<(Tenancy, Str), Str> {
         let mut all = BTreeMap::new();
         // If names differ only in case, the last one wins.
@@ -238,7 +238,7 @@ impl Store {
             return BTreeSet::new();
         }
         let mut peers = self.consumers_of(owner, service).peers;
-        // A discovery chain targets this service if and only if it depends on the service's resolver entry, existing or not.
+        // Look for discovery chains that depend on this service's `service-resolver` key: those are the chains that target the service.
         let resolver = (owner.clone(), EntryKey::new(EntryKind::ServiceResolver, service));
         for entry in self.chain_entries(home) {
             let more = self.consumers_of(&entry.tenancy, &entry.name).peers;

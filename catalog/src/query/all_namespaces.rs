@@ -40,7 +40,7 @@ pub(crate) fn with_tenancy(query: &Query, to: &Tenancy) -> Option<Query> {
 
 /// Concatenates the results of `run` for each namespace: `default` first, then by name. An unsupported query runs unchanged.
 ///
-/// Tables outlive their rows and their namespace, so the highest index never decreases.
+/// The returned index never decreases, because a namespace's tables and their indexes remain after it is deleted.
 pub(crate) fn answer(
     store: &Store,
     partition: &str,

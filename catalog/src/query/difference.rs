@@ -35,7 +35,7 @@ pub struct InstanceChanges {
 }
 
 impl Store {
-    /// Checks that this state descends from the state at `index`.
+    /// Checks that changes since `index` can be computed, which requires that this state descends from the state at `index`.
     ///
     /// # Errors
     /// The reason for the discontinuity.
@@ -83,7 +83,7 @@ impl Store {
         else {
             return Err(Gap::Untracked);
         };
-        // Dropping a table of imported rows also discards its per-service indexes.
+        // Changes are unknown from before a table of imported rows was dropped, because that discarded its per-service Raft indexes.
         if since < lowest_index(self, listing) {
             return Err(Gap::Compacted);
         }

@@ -46,7 +46,7 @@ fn gateways<'s>(
     tables.flat_map(move |(scope, table)| table.list(Some(kind)).map(move |entry| (scope.clone(), entry)))
 }
 
-/// Scopes and case-folded names of the ingress gateways that expose a service.
+/// Returns the ingress gateways that expose a service, each as its scope and case-folded name.
 pub(crate) fn exposing_gateways(store: &Store, scope: &Scope, service: &str) -> Vec<(Scope, Str)> {
     let wanted = (scope.tenancy.clone(), fold(service));
     let exposes = |entry: &ConfigEntry| {
@@ -58,8 +58,7 @@ pub(crate) fn exposing_gateways(store: &Store, scope: &Scope, service: &str) -> 
     gateways.filter(|(_, entry)| exposes(entry)).map(|(scope, entry)| (scope, fold(&entry.name))).collect()
 }
 
-/// Scopes and case-folded names of the terminating gateways linked to a service. Returns early in the common case of no such
-/// gateways.
+/// Returns the terminating gateways linked to a service, each as its scope and case-folded name.
 pub(crate) fn standing_gateways(store: &Store, scope: &Scope, service: &str) -> Vec<(Scope, Str)> {
     if gateways(store, &scope.peer, EntryKind::TerminatingGateway).next().is_none() {
         return Vec::new();
@@ -92,7 +91,7 @@ pub(super) fn linking_gateways(
     out
 }
 
-/// Scopes and case-folded names of the services linked to a terminating gateway.
+/// Returns the services linked to a terminating gateway, each as its scope and case-folded name.
 pub(crate) fn stood_for(store: &Store, scope: &Scope, gateway: &Str) -> Vec<(Scope, Str)> {
     let Some(table) = store.entries.get(scope) else { return Vec::new() };
     let key = EntryKey { kind: EntryKind::TerminatingGateway, name: gateway.clone() };
@@ -111,7 +110,7 @@ pub(crate) fn stood_for(store: &Store, scope: &Scope, gateway: &Str) -> Vec<(Sco
     out
 }
 
-/// Whether an instance is a typical service that is not Connect-native.
+/// Whether an instance is outside the mesh: neither a proxy or gateway, nor Connect-native.
 fn is_plain(service: &types::record::NodeService) -> bool {
     service.kind == ServiceKind::Typical && !service.connect.native
 }
@@ -226,7 +225,7 @@ fn in_mesh(services: &ServiceTable) -> Vec<Str> {
         .collect()
 }
 
-/// Names of the typical services that have an instance that is not Connect-native.
+/// Names of the services with an instance outside the mesh: neither a proxy or gateway, nor Connect-native.
 fn outside_mesh(services: &ServiceTable) -> Vec<Str> {
     services
         .groups

@@ -39,8 +39,9 @@ const FORMAT: u16 = 3;
 /// Highest accepted virtual IP, as an offset from 240.0.0.0. It bounds the servers' free list of unused addresses.
 const VIRTUAL_IP_MAX: u32 = 1 << 22;
 
-/// A row to add to a snapshot, with its Raft indexes. Order matters: virtual IPs come first, a node precedes its services and checks, and a
-/// peering follows the rows imported through it.
+/// A row to add to a snapshot, with its Raft indexes.
+///
+/// Add virtual IPs first, each node before its services and checks, and each peering after the rows imported through it.
 #[allow(missing_docs, clippy::large_enum_variant, reason = "variants hold the record of their name briefly")]
 pub enum Row {
     VirtualIp {
@@ -63,7 +64,7 @@ pub enum Row {
     BindingRule(BindingRule),
     /// The index at which ACLs were bootstrapped.
     AclBootstrap(u64),
-    /// A prepared query. `re2_only` is set if [`crate::prepare`] returns `PreparedQueryRe2Set` for it.
+    /// A prepared query. `re2_only` marks a template whose regular expression older releases cannot compile; see [`crate::prepare`].
     PreparedQuery {
         query: PreparedQuery,
         re2_only: bool,
@@ -83,7 +84,7 @@ pub enum Row {
     },
 }
 
-/// Identifies a non-empty table, or part of a table, for which the snapshot must record a last-modified index.
+/// A table, or part of a table, that has rows and therefore needs its last-modified index recorded in the snapshot.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Table {
     Nodes(Scope),
@@ -118,8 +119,9 @@ impl Head {
     }
 }
 
-/// Streams rows to a writer and derives the rest: table indexes, partitions, namespaces, missing virtual IPs and the names that peers
-/// export. It keeps only names in memory.
+/// Writes rows as a snapshot, keeping only their names in memory.
+///
+/// It derives what the rows imply: table indexes, partitions, namespaces, missing virtual IPs and the service names that peers export.
 pub struct Builder<W> {
     out: W,
     sink: Sink,
@@ -293,7 +295,7 @@ impl<W: Write> Builder<W> {
         if !(1..=VIRTUAL_IP_MAX).contains(&vip.number) {
             return Err(SnapshotError::Damaged("a virtual IP is not between 240.0.0.1 and 240.64.0.0"));
         }
-        // This address may already have been assigned to an earlier service.
+        // Fail if this virtual IP is already assigned to another service.
         if self.vips.rows.len() != self.vip_offsets.len() || !self.vip_offsets.insert(vip.number) {
             return Err(SnapshotError::Damaged("two services have one virtual IP"));
         }

@@ -88,7 +88,7 @@ where
     }
 }
 
-/// A part backed by an iterator of records that are cheap to produce.
+/// A section of a snapshot whose records come from an iterator, and are cheap to produce.
 struct Each<I>(I);
 
 impl<I: Iterator<Item = Record> + Send> Part for Each<I> {

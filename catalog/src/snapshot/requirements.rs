@@ -8,7 +8,7 @@ use crate::store::Store;
 use types::format::{FIRST, Requirement, of_snapshot};
 
 impl Store {
-    /// A constant-time lower bound on the state's format version. It considers only KV history, KV replication and external checks.
+    /// A lower bound on the storage format that this state requires, computed in constant time from the format 5 features in use.
     pub fn format_in_use(&self) -> u8 {
         let features = [
             (self.histories.0.len(), types::kv_history::FORMAT),

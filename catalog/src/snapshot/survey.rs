@@ -123,7 +123,7 @@ fn name(record: &Record) -> Option<String> {
         Record::Service(row) => within(&row.tenancy, &row.id),
         Record::Check(row) => within(&row.tenancy, &format!("{}/{}", row.node, row.check_id)),
         Record::Entry(row) => format!("{} {}", row.kind(), within(&row.tenancy, &row.name)),
-        // Report names, because session and prepared query IDs are credentials.
+        // Identify sessions and prepared queries by name, because their IDs are credentials.
         Record::Session(row) => within(&row.tenancy, &row.name),
         Record::PreparedQuery(row) => row.name.to_string(),
         Record::FederationState(row) => row.datacenter.to_string(),

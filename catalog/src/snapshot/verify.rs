@@ -3,7 +3,7 @@
 use super::{SnapshotError, frames::Frames};
 use std::io::{self, Write};
 
-/// Passes a snapshot on to `out`, and fails at the first bad header, checksum or record. It holds one frame at a time.
+/// A writer that validates a snapshot while forwarding it to `out`. It fails at the first bad header, checksum or record.
 pub struct Verifier<W> {
     out: W,
     frames: Frames,

@@ -1,7 +1,7 @@
-//! Config entries of one partition and namespace.
+//! The config entries of one partition and namespace.
 //!
-//! A write or deletion must leave all other entries valid: `graph` validates the affected entries against the resulting tables. This
-//! runs during apply, so that two individually valid writes cannot combine into an invalid state.
+//! A write or deletion must leave all other entries valid, which `graph` checks. The check runs when the command is applied, so that two
+//! concurrent writes that are each valid cannot combine into an invalid state.
 
 mod graph;
 mod groups;
@@ -69,7 +69,7 @@ pub(crate) struct Others<'a> {
     rules: Rules,
 }
 
-/// Keys of the intentions that apply to these destinations.
+/// Returns the keys of the `service-intentions` entries that apply to these destinations.
 pub(crate) fn intention_keys(destinations: &[Str]) -> BTreeSet<EntryKey> {
     let names = destinations.iter().map(Str::as_str).chain(["*"]);
     names.map(|name| EntryKey::new(EntryKind::ServiceIntentions, name)).collect()
@@ -98,7 +98,8 @@ impl EntryTable {
             .take_while(move |(key, _)| kind.is_none_or(|k| k == key.kind))
             .map(|(_, entry)| entry)
     }
-    /// The case-folded names of the terminating gateways that front `service`. `from` is this table's tenancy, and `owner` the service's.
+    /// Returns the case-folded names of the terminating gateways linked to `service`. `from` is this table's tenancy, and `owner` the
+    /// service's.
     pub fn gateways_linking(&self, from: &Tenancy, owner: &Tenancy, service: &Str) -> Vec<Str> {
         let links = self.links.to(service).filter(|link| link.from.kind == EntryKind::TerminatingGateway);
         links

@@ -1,7 +1,7 @@
 //! The history of one KV prefix, as an undo log.
 //!
-//! Each write records the version that it replaced. So the current value is not stored twice, a version's age counts from its
-//! replacement, and unchanged keys cost nothing. Only a key's oldest records are pruned, so the rest have no gaps.
+//! Each write records the version that it replaced, so the current value is not stored twice and unchanged keys cost nothing. A version's
+//! age is measured from when it was replaced. Pruning removes a key's oldest records first, so its history has no gaps.
 
 use crate::{
     prefix_map::Prefix,
@@ -16,7 +16,8 @@ use types::{
     record::{KeyRange, KvEntry},
 };
 
-/// Approximate memory overhead charged per record, besides its key and value. Part of format 5, because it determines retention.
+/// The memory that a history record counts against the size limit, besides its key and value. All servers must prune alike, so it is fixed
+/// by storage format 5.
 const RECORD_BYTES: usize = 512;
 
 /// An undo record: one write of a KV key, with the version that the write replaced.

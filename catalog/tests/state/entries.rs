@@ -100,7 +100,7 @@ fn conditional_writes() {
     assert_eq!(write(&mut w, defaults("web", "tcp"), Some(5)), CommandResponse::Bool(false));
     assert_eq!(write(&mut w, defaults("web", "tcp"), Some(0)), CommandResponse::Bool(true));
     let at = w.index;
-    // Rewriting an identical entry succeeds with any CAS index, and advances no index.
+    // Rewriting an entry unchanged succeeds whatever its check-and-set index, and advances no Raft index.
     assert_eq!(write(&mut w, defaults("web", "tcp"), Some(99)), CommandResponse::Bool(true));
     assert!(w.changes.is_empty());
     assert_eq!(write(&mut w, defaults("web", "http"), Some(0)), CommandResponse::Bool(false));
@@ -606,7 +606,7 @@ fn modify_index_rises_with_the_status_and_never_falls() {
     };
     let mut w = World::default();
     let mut status_changes = 0;
-    // A Gray code visits every subset of the entries. For each subset, every entry is toggled and toggled back.
+    // Visit every subset of the entries, in Gray code order. In each subset, add or remove every entry and then undo that.
     for step in 1..1_usize << entries.len() {
         for toggled in entries.iter().flat_map(|e| [e, e]).chain([&entries[step.trailing_zeros() as usize]]) {
             let before = list(&w);

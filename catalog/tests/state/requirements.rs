@@ -39,7 +39,7 @@ fn unknown_tags_are_stored_and_require_format_4_while_they_exist() {
     assert_eq!((listed(&w), w.store.format()), (Vec::new(), 1));
 }
 
-/// The table keeps an index for every entry kind that it has ever stored, and format 2 cannot decode the newer kind.
+/// The config entry table remembers every kind that it has ever stored, and storage format 2 cannot decode the newer kind.
 #[test]
 fn a_deleted_entry_of_a_newer_kind_still_requires_its_format() {
     let mut w = World::default();

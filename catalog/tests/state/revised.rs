@@ -1,4 +1,4 @@
-//! A logged command keeps its original result. The leader proposes the revised rules only where they change the result.
+//! A command that is already in the log keeps its original result. The leader asks for the revised apply rules only where they change it.
 
 use crate::{
     entries::{defaults, ingress, router, splitter},

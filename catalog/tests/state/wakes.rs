@@ -1,8 +1,7 @@
-//! No spurious wakeups: a query whose result is unchanged is not woken and its index does not advance, except as listed in
-//! [`COARSE`].
+//! Tests that a blocking query whose result is unchanged is not woken and keeps its index, except in the cases listed in [`COARSE`].
 //!
-//! `properties.rs` tests for missed wakeups. The random histories use fixed seeds, so the list is exact: a new spurious wakeup fails
-//! the test, and so does an obsolete exception.
+//! The random command sequences have fixed seeds, so the list is exact: an unlisted wakeup fails the test, and so does an unused exception.
+//! `properties.rs` tests for missed wakeups.
 
 use crate::support::{
     any::{a_command, universe, variant},
@@ -21,10 +20,10 @@ use types::{
     query::{Query, QueryResult, ServiceLookup},
 };
 
-/// The number of histories, and the maximum commands in each.
+/// The number of random command sequences, and the maximum length of each.
 const HISTORIES: usize = 400;
 const COMMANDS: usize = 40;
-/// Pseudo-topic for a result whose index advanced without a wakeup.
+/// The topic name reported when a result's index advanced although no real topic woke the query.
 const INDEX: &str = "(index)";
 
 /// An accepted spurious wakeup: the query kinds (see [`kind`]), the topic and the reason.
@@ -250,7 +249,7 @@ struct Count {
     needed: usize,
 }
 
-/// Reaps a tombstone that is newer than a key under another prefix, which random histories rarely do.
+/// Returns commands that reap a tombstone newer than a key under another prefix. Random sequences rarely produce that case.
 fn reaping() -> Vec<Command> {
     use types::command::KvOp;
     let set = |key: &str| KvOp::Set { key: key.into(), value: Default::default(), flags: 0 };

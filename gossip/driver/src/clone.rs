@@ -4,8 +4,8 @@ use crate::driver::Driver;
 use gossip::{Core, NodeId};
 use std::sync::Arc;
 
-/// Handles name conflicts by probing the other process with this member's node ID. If it responds, this member is a clone and gives up the
-/// name.
+/// Handles a name conflict by probing the other process that has this member's node ID. If that process responds, this member is its clone
+/// and gives up the name.
 pub(crate) async fn watch(driver: Arc<Driver>) {
     let watching = async {
         loop {

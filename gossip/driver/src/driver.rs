@@ -37,7 +37,7 @@ const STREAMS_OUT_MAX: usize = 8;
 pub(crate) const PACKETS_MAX: usize = 4096;
 /// Up to this pool size, the member list is republished immediately after each change.
 const PUBLISH_IMMEDIATELY_MAX: usize = 128;
-/// Per-member delay between publications of a larger pool's member list, because every reader scans the whole list.
+/// In a larger pool, the member list is republished at most once per this delay times the pool's size, because readers scan the whole list.
 const PUBLISH_PAUSE_EACH: Duration = Duration::from_micros(500);
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -65,11 +65,11 @@ pub(crate) enum SyncError {
     Failed(String),
 }
 
-/// The protocol core and its unpublished events.
+/// The gossip state machine, and its member events that have not been published yet.
 struct State {
     core: Core,
     published: u64,
-    /// The earliest time of the next publication.
+    /// The earliest time at which the member list may be published again.
     next_publish: Duration,
     events: VecDeque<MemberEvent>,
     next_refusal_log: Duration,
@@ -198,7 +198,7 @@ impl Driver {
         self.state.lock().core.local_member()
     }
 
-    /// Runs `f` on the core and processes its outputs. Never blocks: packets and events go to bounded queues.
+    /// Runs `f` on the gossip state machine and processes its outputs. It never blocks, because packets and events go to bounded queues.
     pub(crate) fn with_core<R>(&self, f: impl FnOnce(&mut Core, Duration) -> R) -> R {
         let mut state = self.state.lock();
         let (deadline, now) = (self.deadline(&state), self.now());
@@ -319,7 +319,7 @@ impl Driver {
         }
         while let Some(event) = state.events.pop_front() {
             if self.events.try_send(event).is_err() {
-                // The receiver is slow or closed. It must resync from the full member list.
+                // The event receiver is slow or closed. Flag it to resynchronize from the full member list, since it misses this event.
                 self.resync.store(true, Ordering::Release);
             }
         }
@@ -328,7 +328,7 @@ impl Driver {
     /// The next deadline for the core's timers or a pending publication.
     fn deadline(&self, state: &State) -> Option<Duration> {
         let core = &state.core;
-        // A server has many partition pools, so suspend the timers of pools without other members.
+        // Suspend the timers of a partition's pool while it has no other members, because a server may host many such pools.
         let asleep = self.id.is_some() && core.is_alone() && !core.is_leaving();
         let publish = (core.version() != state.published).then_some(state.next_publish);
         core.next_deadline().filter(|_| !asleep).into_iter().chain(publish).min()
@@ -444,7 +444,7 @@ impl Driver {
         });
     }
 
-    /// Spawns an outbound push/pull or TCP probe. At the concurrency limit the work is dropped, since both kinds are periodic.
+    /// Spawns an outbound push/pull or TCP probe. At the concurrency limit it is skipped instead, since both are repeated periodically.
     fn spawn_stream<F>(&self, work: impl FnOnce(Arc<Self>) -> F + Send + 'static)
     where
         F: Future<Output = ()> + Send,
@@ -505,8 +505,7 @@ impl Driver {
         response.unwrap_or_else(|e| KeysAnswer { error: e.to_string(), keys: Vec::new() })
     }
 
-    /// Runs `request`, which returns whether it changed the keys. Changed keys take effect only once saved. Requests that change no
-    /// keys never wait for the disk.
+    /// Runs a keyring operation, `request`, which returns whether it changed the keys. A change takes effect only once it is saved to disk.
     async fn change_keys<T>(
         &self,
         request: impl Fn(&mut Core, Duration) -> (T, bool),

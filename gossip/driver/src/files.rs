@@ -15,7 +15,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
     format: u32,
-    /// The identity counter (`bump`) of the last run. The next run uses a higher value.
+    /// The generation counter of this member's identity in the last run. The next run must use a higher value.
     pub(crate) bump: u64,
     /// Whether the last run ended with a graceful leave.
     pub(crate) left: bool,

@@ -137,7 +137,7 @@ impl SharedPort {
                     }
                 }
                 Ok(_) => {}
-                // Do not back off after an oversized datagram, or any sender could delay the probes.
+                // Continue at once after an oversized datagram. Backing off here would let any sender delay this member's probes.
                 Err(error) if platform::socket::is_truncated(&error) => {
                     self.count(|c| c.dropped_malformed += 1);
                 }

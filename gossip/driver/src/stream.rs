@@ -28,7 +28,7 @@ pub(crate) async fn read(
     }
 }
 
-/// Seals and writes one message, prefixed with `id`. Returns the binding that authenticates the reply.
+/// Encrypts and writes one message, prefixed with the pool `id`. Returns the value that ties the reply to this message.
 pub(crate) async fn write(
     driver: &Driver,
     stream: &mut dyn Stream,

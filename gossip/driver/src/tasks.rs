@@ -19,7 +19,8 @@ use types::member::{ClusterId, MemberStatus};
 
 /// Minimum debounce delay before the member snapshot is written.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
-/// Debounce delay per member. A large snapshot costs more to write, and is still useful for rejoining when stale.
+/// Extra delay, per pool member, before the member list is saved. A long list is costly to write, and a stale one still serves for
+/// rejoining.
 const SNAPSHOT_AFTER_EACH: Duration = Duration::from_millis(50);
 const SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(60);
 
@@ -47,7 +48,7 @@ pub(crate) async fn tick(driver: Arc<Driver>) {
                 None => std::future::pending().await,
             }
         };
-        // Cancel safe: the sleep is recreated from the deadline, and `Notify` keeps its permit.
+        // This `select!` loses no wakeup: the sleep is recreated from the deadline, and `Notify` stores a notification that it missed.
         tokio::select! {
             biased;
             () = driver.shutdown().wait() => return,

@@ -1,8 +1,7 @@
-//! Clone handling: an earlier run with this member's name and node ID is still running elsewhere.
+//! Handles a clone: an agent that starts with the name and node ID of another agent that is still running.
 //!
-//! Other members cannot distinguish a clone from a moved member, and give the name to the later run. The later run therefore probes the
-//! earlier run. If the earlier run responds, the clone yields the name by setting [`CLONE_TAG`], and reclaims the name once the original is
-//! down.
+//! Other members cannot distinguish a clone from a member that moved, so they give the name to the newer process. The newer process
+//! therefore probes the older one. If that responds, the clone gives up the name by setting [`CLONE_TAG`], until the original is down.
 
 use super::Core;
 use crate::{MemberError, NodeId, meta::CLONE_TAG, sync::StreamMessage};

@@ -1,11 +1,11 @@
-//! Keeps the pools of different clusters apart, even if they share a datacenter name and a key.
+//! Keeps the gossip pools of different clusters apart, even if they share a datacenter name and an encryption key.
 //!
-//! Servers get their cluster ID from Raft, and other members from the first pool that they join. A state exchange between different
-//! clusters merges nothing. Packets carry no cluster ID, so a foreign member learned from a packet is excluded when its record arrives.
+//! Servers get their cluster ID from Raft, and other members from the first pool that they join. A push/pull between different clusters
+//! merges nothing. UDP packets carry no cluster ID, so a foreign member learned from one is excluded once its tags arrive.
 //!
-//! A member without a Raft log can switch clusters only while its current cluster has no live server. Even then, it switches only if it is
-//! told to join the other cluster, if a live member switches, or if a former server returns as part of the other cluster. This lets clients
-//! survive the replacement of all servers.
+//! A member without a Raft log may switch clusters, so that clients survive the replacement of all servers. This requires that its cluster
+//! has no live server, and one of three triggers: an explicit join, a live member that switches, or a former server that returns in the
+//! other cluster.
 
 use super::{Core, Leave, Output};
 use crate::{
@@ -73,7 +73,7 @@ impl Core {
             self.supersede_reported_identity(now);
             self.exclude_old_cluster(now);
         } else if self.publish(self.tags.clone(), false).is_ok() && self.is_alone() {
-            // No broadcast is needed, because the upcoming join carries the record.
+            // Cancel the broadcast of our updated tags, because the join that follows carries them anyway.
             self.broadcasts.cancel(Item::Meta(self.meta.encoded()).key());
         }
         self.flush_notifications();
@@ -92,7 +92,7 @@ impl Core {
         }
     }
 
-    /// The live servers in the member table, except those that have restarted according to a peer's state `newer`.
+    /// Returns the live servers in our member table. `newer` is a peer's member list; servers that it shows to have restarted are left out.
     fn servers(&self, newer: &[SyncEntry<'_>]) -> Vec<Server> {
         let current =
             self.roster.nodes().filter(|n| n.active).filter_map(|n| n.meta.as_ref().filter(|m| m.id == n.id));
@@ -101,7 +101,7 @@ impl Core {
         current.filter_map(Server::of).filter(|s| !is_replaced(s)).collect()
     }
 
-    /// The live servers in another member's state, except those superseded by a later run in the roster.
+    /// Returns the live servers in a peer's member list, except those that we know to have restarted since.
     fn servers_in(&self, entries: &[SyncEntry<'_>]) -> Vec<Server> {
         let live = entries.iter().filter(|e| matches!(e.state, SyncState::Alive | SyncState::Suspect));
         let current = live.filter_map(|e| Meta::decode(e.record).ok().filter(|meta| meta.id == e.id));
@@ -153,7 +153,7 @@ impl Core {
         })
     }
 
-    /// Returns whether to accept a new record. May adopt the record's cluster ID, or exclude its member.
+    /// Returns whether to accept a member's new tags. As a side effect, it may adopt that member's cluster ID, or exclude the member.
     pub(super) fn admits(&mut self, meta: &Meta) -> bool {
         let Some(claim) = meta.claim.filter(|claim| Some(claim.cluster) != self.cluster()) else {
             return true;

@@ -57,8 +57,8 @@ impl Core {
         }
     }
 
-    /// Marks a failed member as left and, with `prune`, removes it immediately. A live member refutes this. Returns whether the
-    /// member exists.
+    /// Marks a failed member as left and, with `prune`, removes it immediately. If the member is in fact alive, it refutes the force-leave.
+    /// Returns whether the member exists.
     pub fn force_leave(&mut self, now: Duration, name: &str, prune: bool) -> bool {
         let Some(record) = self.roster.by_name(name) else { return false };
         let target = record.id();

@@ -109,7 +109,7 @@ impl Core {
         if !ours || src.addr() == own.addr() || self.roster.run(&src).is_some_and(|n| n.excluded) {
             return;
         }
-        // An unknown member is announcing itself, and may be from a cluster that we have left. A push/pull compares the cluster IDs.
+        // An unknown member is announcing itself. It may belong to another cluster, so start a push/pull, which compares cluster IDs.
         if announces && !self.roster.knows(&src) {
             if self.leave == Leave::No {
                 self.output(super::Output::Sync { to: src.addr() });

@@ -1,11 +1,11 @@
 //! Dissemination of joins in a large pool.
 //!
-//! Gossiping each join separately would keep every member sending for as long as members arrive. So the *contact*, the member that accepted
-//! the joins, announces them in batches. Every other member fetches a batch's records and then relays the batch once, to its ring successor
-//! and to random members. The batch is also piggybacked on probes, to cover packet loss. A batch that is too large for datagrams is
-//! replaced by an *invitation* to a push/pull, which spreads in the same way.
+//! Gossiping each join separately would keep every member sending for as long as members arrive. Instead, the member that accepted the
+//! joins (the *contact*) announces them in batches. Each other member fetches the joiners' tags, and relays the batch once: to the next
+//! member in address order, and to random members. If a batch is too large for UDP, the contact spreads an *invitation* to a push/pull
+//! instead.
 //!
-//! Batches are ordinary gossip messages, and an invitation is an empty `Feed`, so earlier releases take part.
+//! Earlier releases take part, because a batch is an ordinary gossip message and an invitation is an empty `Feed`.
 
 use super::{Core, Leave, Output};
 use crate::{NodeId, codec::WireCodec, queue::Queue, wire::Reader};
@@ -14,11 +14,11 @@ use std::{collections::BTreeSet, mem::take, time::Duration};
 
 /// Maximum joins per batch. Fetching the member records of a larger batch could overflow a socket's buffer.
 const BATCH_MAX: usize = 256;
-/// A member relays a push/pull invitation if the resulting push/pull added at least this many members.
+/// A member that was invited to a push/pull passes the invitation on if it learned at least this many new members from it.
 const INVITATION_ADDED_MIN: usize = BATCH_MAX / 4;
 /// Gossip intervals to wait for a batch's member records before relaying the batch anyway.
 const RECORDS_WAIT: u32 = 5;
-/// Backoff multiplier between batch releases while joins keep arriving.
+/// The factor by which the delay between two announced batches of joins grows while members keep joining.
 const PAUSE_GROWTH: u32 = 5;
 
 /// How this member learned that another member is alive.
@@ -120,7 +120,7 @@ impl Core {
         }
     }
 
-    /// If a member changes its record before its join was announced, announces the join now. Peers drop records of unknown members.
+    /// If a member changes its tags before its join was announced, announces the join now, because peers drop the tags of unknown members.
     pub(super) fn announce_early(&mut self, record: &[u8]) {
         let Ok(id) = Reader::new(record).node() else { return };
         let unannounced = self.joins.early.remove(&id) || self.joins.held.contains(&id);
@@ -179,7 +179,7 @@ impl Core {
     fn send_batch(&mut self, now: Duration) {
         self.joins.next_batch = now + self.timing.gossip_interval;
         let batch = take(&mut self.joins.batch);
-        // Clear a full set, or entries whose batch never arrived would fill it permanently.
+        // Clear the set of early joiners when it is full. Otherwise members whose batch never arrived would occupy it forever.
         if self.joins.early.len() >= BATCH_MAX {
             self.joins.early.clear();
         }
@@ -194,7 +194,7 @@ impl Core {
             }
         }
         let mut peers = self.relay_peers(now, &batch);
-        // Also send the batch to recent joiners, which the other relays may not know yet.
+        // Also send the batch to recent joiners directly, because the other members that relay it may not know them yet.
         let newcomers = take(&mut self.joins.newcomers);
         let lacks_some = |id: &&NodeId| batch.iter().any(|other| other != *id);
         peers.extend(newcomers.union(&self.joins.held).filter(lacks_some));
@@ -208,15 +208,15 @@ impl Core {
         }
     }
 
-    /// Picks the members to relay a join batch to: the ring successor, plus random members up to the gossip fanout. The successor is never
-    /// one of the batch's own joiners, which receive the batch directly.
+    /// Picks the members to relay a batch of joins to: the next member in address order, plus random members up to the gossip fanout. The
+    /// batch's own joiners are skipped when finding the next member, because they receive the batch directly.
     fn relay_peers(&mut self, now: Duration, batch: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let own = self.id();
         let after = self.roster.ring().after(&own.key()).take(BATCH_MAX + super::spread::SUCCESSORS_MAX);
         let mut after =
             after.filter(|n| !batch.contains(&n.id) && !self.suspicions.contains_key(&n.id)).peekable();
         let successor = after.peek().map(|node| node.id);
-        // Also pick the next long-standing member: a successor that just joined may already know the batch, and would not relay it.
+        // Also pick the next member that did not join recently. A recent joiner may already know the batch, and would then not relay it.
         let started = self.roster.run(&own).map_or(now, |node| node.since.time());
         let settled = started.max(now.saturating_sub(self.timing.join_pause(self.members_alive()) * 2));
         let elder = after.find(|node| node.since.time() <= settled).map(|node| node.id);
@@ -232,7 +232,7 @@ impl Core {
         }
     }
 
-    /// Handles a push/pull invitation from `from`, which has too many new members to gossip. `digest` is the digest of its view.
+    /// Handles an invitation to a push/pull from `from`, which has too many new members to gossip. `digest` is the hash of its member list.
     pub(super) fn invited(&mut self, now: Duration, from: NodeId, digest: u64) {
         if digest != self.roster.digest() && self.is_active(&from) {
             let due = match self.joins.invitation {
@@ -243,7 +243,8 @@ impl Core {
         }
     }
 
-    /// Records that a push/pull with `peer` discovered `added` members. If `peer` had invited it and they are many, relays the invitation.
+    /// Records that a push/pull with `peer` discovered `added` members. If `peer` had sent an invitation and `added` is large, passes it
+    /// on.
     pub(super) fn exchanged(&mut self, now: Duration, peer: NodeId, added: usize) {
         if self.joins.inviter.take_if(|inviter| *inviter == peer).is_some() && added >= INVITATION_ADDED_MIN {
             self.invite(now);

@@ -39,7 +39,7 @@ pub(super) struct Schedule {
     token: Option<TimerToken>,
     armed: bool,
     next_round: Duration,
-    /// Whether an extra probe of the ring successor is due. Failures are often correlated, so the extra probe detects them sooner.
+    /// Whether an extra probe of the next member in address order is due. Neighbours often fail together, so this detects them sooner.
     sweep: bool,
     next_sweep: Duration,
 }
@@ -53,7 +53,7 @@ pub(super) struct Relay {
 }
 
 impl Core {
-    /// Makes `ids` the only members in foca's view.
+    /// Tells the foca library about only the members in `ids`, which controls whom it probes.
     fn stage(&mut self, now: Duration, ids: &[NodeId]) {
         self.with_foca(now, |foca, sink| {
             foca.apply_many(ids.iter().copied().map(Member::alive), false, &mut *sink)?;
@@ -66,7 +66,7 @@ impl Core {
         });
     }
 
-    /// Starts or stops foca's probe cycle, by giving foca one peer if the pool has any, and none otherwise.
+    /// Starts or stops foca's probe cycle. foca probes only while it knows a peer, so it is given one peer if the pool has any.
     pub(super) fn start_or_stop_probing(&mut self, now: Duration) {
         if (self.members_alive() > 1) != (self.foca.num_members() > 0) {
             let peer = self.random_peers(1, None);
@@ -116,7 +116,7 @@ impl Core {
                 let wait = self.timing.probe_interval.saturating_sub(self.timing.probe_timeout);
                 self.probe.fails_at = self.probe.fails_at.max(now + wait + self.lag.slack());
             } else if pending.is_some() {
-                // The target is already down. Removing it from foca's view stops the probe.
+                // The target is already known to be down. Stop the probe by replacing the target with a random peer in foca's member list.
                 self.probe.pending = false;
                 let view = self.random_peers(1, None);
                 self.stage(now, &view);
@@ -199,8 +199,8 @@ impl Core {
     fn probe_failed(&mut self, now: Duration) {
         let Some((id, incarnation)) = self.probe.target.filter(|_| self.probe.pending) else { return };
         self.counters.probes_failed += 1;
-        // Healthy relays send a nack when the target is silent, so missing nacks suggest a local fault. A refused connection proves
-        // that our link works.
+        // Members that relay an indirect probe send a nack if the target is silent, so missing nacks suggest that the fault is local. That
+        // does not apply after a refused TCP connection, which proves that our network works.
         if !self.probe.refused {
             let Probe { ping_reqs, nacks, .. } = self.probe;
             self.awareness.worse(if ping_reqs > 0 { ping_reqs.saturating_sub(nacks) } else { 1 });
@@ -239,9 +239,10 @@ impl Core {
         crate::sync::StreamMessage::Ping { dst: id }.encode()
     }
 
-    /// The host of `id` refused the connection for [`Output::Ping`]: its process is probably gone, not slow.
+    /// Records that the host of `id` refused the TCP connection for [`Output::Ping`], so the process is probably dead rather than slow.
     ///
-    /// A firewall may refuse too, so the indirect probes get a moment to succeed, and the member can refute the suspicion as usual.
+    /// A firewall may also refuse connections, so the indirect probes still get a moment to succeed, and the member can refute the
+    /// suspicion.
     pub fn ping_refused(&mut self, now: Duration, id: NodeId, number: u8) {
         if self.is_probing(id, number) {
             self.probe.refused = true;

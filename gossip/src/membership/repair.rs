@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Above this many suspects, anti-entropy repair is skipped, because the membership is about to change anyway.
 const SETTLED_SUSPECTS_MAX: usize = 16;
 
-/// The state of membership digest comparisons since our view last changed.
+/// The state of the comparison between our member list's digest and those of other members, since our list last changed.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Repair {
     digest: u64,
@@ -47,8 +47,9 @@ impl Core {
         }
     }
 
-    /// Runs `learn` without restarting the wait for a stable view. In a large pool, a member that discovers missed joins one by one would
-    /// otherwise never start a repair.
+    /// Runs `learn`, which may add members, without restarting the timer that waits for the member list to become stable.
+    ///
+    /// In a large pool, a member that discovers missed joins one by one would otherwise never start a repair.
     pub(super) fn incidentally(&mut self, learn: impl FnOnce(&mut Self)) {
         let is_current = self.repair.digest == self.roster.digest();
         learn(self);

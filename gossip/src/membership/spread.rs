@@ -42,8 +42,8 @@ impl Core {
             return;
         }
         let bytes = item.encode();
-        // Suspicion confirmations dominate the traffic of a mass failure. They need not reach every member, because the resulting down
-        // update reaches everyone.
+        // Retransmit suspicion confirmations less often during a mass failure, where they dominate the traffic. They need not reach every
+        // member, because the final "down" update does.
         let is_one_of_many = matches!(item, Item::Suspect { .. }) && self.suspicions.len() > FEW_SUSPECTS;
         let sends_max =
             if is_one_of_many && self.is_large(0) { self.timing.few_transmissions() } else { u8::MAX };
@@ -64,7 +64,7 @@ impl Core {
     pub(super) fn gossip(&mut self, now: Duration) {
         self.next_gossip = now + self.timing.gossip_interval;
         let mut peers = self.random_peers(self.timing.gossip_nodes.max(1), None);
-        // Random fanout occasionally misses a member, so also send new updates to the ring successor, so that they reach everyone.
+        // Also send new updates to the next member in address order, because random fanout alone occasionally misses a member.
         if std::mem::take(&mut self.fresh)
             && let Some(successor) = self.successor(None).filter(|id| !peers.contains(id))
         {
@@ -74,7 +74,7 @@ impl Core {
             peers.insert(0, successor);
         }
         for peer in peers {
-            // Under churn, updates leave no room for broadcasts, so send those in separate packets.
+            // When many membership updates are queued, they fill the packet, so send the other broadcasts in a separate one.
             if self.updates.len() * UPDATE_BYTES > CONTENT_BYTES_MAX / 2 && !self.broadcasts.is_empty() {
                 self.send_message(peer, Message::Broadcast);
             }

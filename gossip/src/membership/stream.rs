@@ -65,12 +65,12 @@ impl std::fmt::Debug for KeysAnswer {
 }
 
 impl Core {
-    /// Seals a message for a stream. Also returns the binding that authenticates the reply.
+    /// Encrypts a message for a TCP stream. Also returns the value that ties the reply to this message.
     pub fn seal_stream(&mut self, body: &[u8], bound_to: StreamBinding) -> (Vec<u8>, StreamBinding) {
         self.seal.seal_stream(body, bound_to)
     }
 
-    /// Opens one record of a stream, and returns whether the message is complete.
+    /// Decrypts one record of a TCP stream, and returns whether the message is complete.
     ///
     /// # Errors
     /// [`OpenError`]. The caller must close the stream.
@@ -204,7 +204,8 @@ impl Core {
     /// Returns a rejection if the peer's state must not be merged, or not yet.
     fn reject_state(&mut self, now: Duration, entries: &[SyncEntry<'_>], join: bool) -> Option<Vec<u8>> {
         let peer = Meta::decode(entries.first()?.record).ok()?;
-        // Reject a stranger that is trying to reconnect to the previous owner of our address. Merging would join two unrelated pools.
+        // Reject an unknown peer that is trying to reconnect to another agent that used to have our address. Merging would join two
+        // unrelated pools.
         let own = self.id();
         let seeks_another = entries.iter().any(|e| e.id.key() == own.key() && !e.id.same_member(&own));
         let shares_cluster = self.claim.is_some() && self.cluster() == peer.claim.map(|claim| claim.cluster);
@@ -334,7 +335,8 @@ impl Core {
             let same = known == Some(e.id);
             match e.state {
                 SyncState::Alive if same && active && e.incarnation <= here => {}
-                // We consider the member dead, but the peer does not. Notify the member, because it can only return with a new identity.
+                // We consider this member dead, but the peer does not. Tell the member itself, so that it rejoins with a new identity if it
+                // is alive.
                 SyncState::Alive | SyncState::Suspect if same && !active => dead.push(e.id),
                 SyncState::Alive => updates.push(Member::new(e.id, e.incarnation, State::Alive)),
                 SyncState::Suspect => updates.push(Member::new(e.id, e.incarnation, State::Suspect)),
@@ -343,13 +345,13 @@ impl Core {
                     updates.push(Member::new(e.id, e.incarnation, State::Down));
                 }
                 SyncState::Left if same => self.roster.mark_left(&e.id),
-                // Treat a failure reported by one peer as a suspicion.
+                // The peer reports this member as failed. Only suspect it, so that it has a chance to refute that.
                 SyncState::Failed if same && active => {
                     updates.push(Member::new(e.id, e.incarnation.max(here), State::Suspect));
                 }
                 SyncState::Failed | SyncState::Left => match known {
                     None if !self.pruned.contains_key(&e.id) => unknown.push(e),
-                    // We pruned this member, but the peer has missed the prune.
+                    // An operator pruned this member, but the peer still lists it, so gossip the prune again.
                     None => {
                         if let Some(version) = version {
                             self.broadcast(&Item::ForceLeave { target: e.id, version, prune: true });

@@ -12,7 +12,7 @@ use rand::Rng as _;
 use std::{collections::BTreeMap, time::Duration};
 
 const REAP_EVERY: Duration = Duration::from_secs(1);
-/// Maximum requests for a missing record. After that, it is left to the next push/pull.
+/// Maximum requests for a member's missing name and tags. After that, the next push/pull supplies them.
 const TRIES_MAX: u32 = 12;
 /// If more member records than this are missing, first request them in bulk from one peer, instead of asking each member for its own.
 const SINGLE_REQUESTS_MAX: usize = 4;
@@ -85,8 +85,8 @@ impl Core {
 
     fn sync_due(&mut self, now: Duration) {
         let every = self.timing.push_pull_every(self.members_alive());
-        // The first push/pull was scheduled before the pool's size was known. Jitter it over the scaled period, to spread out
-        // members that started together.
+        // The first push/pull was scheduled before the pool's size was known. Reschedule it at a random point in the interval for that
+        // size, so that members that started together do not all sync at once.
         if std::mem::take(&mut self.first_sync) && every > self.timing.push_pull_interval {
             self.next_sync = now + self.jitter(every);
             return;

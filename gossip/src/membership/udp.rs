@@ -1,4 +1,4 @@
-//! Notices that probes are answered over TCP alone, which keeps members alive but hides a firewall that drops UDP.
+//! Detects a firewall that drops UDP. Members stay alive through the TCP fallback probes, so nothing else would reveal it.
 
 use crate::NodeId;
 use std::{collections::BTreeMap, time::Duration};

@@ -44,7 +44,8 @@ impl Core {
         }
         if let Some((old, was_active, _)) = known.filter(|(old, ..)| *old != id) {
             self.forget_run(&old);
-            // Skip this if a failed member is rejoining: `up` below replaces its identity without emitting a spurious failure event.
+            // Skip the rename if a failed member is rejoining, because it would emit a second failure event. The call to `up` below handles
+            // that case.
             if was_active || state == State::Down {
                 self.roster.renamed(id, now);
             }
@@ -84,7 +85,8 @@ impl Core {
     fn start_suspicion(&mut self, now: Duration, id: NodeId, incarnation: Incarnation) {
         let members = self.members_alive();
         let mut suspicion = Suspicion::new(incarnation, now, &self.timing, members);
-        // Some members ping the suspect: about three for each confirmation needed. If the ping times out, they confirm the suspicion.
+        // Randomly select this member to ping the suspect, so that about three members do for each confirmation needed. A ping that times
+        // out confirms the suspicion.
         if self.rng.random_range(0..members.max(1)) < 3 * (Suspicion::wanted(&self.timing, members) + 1) {
             suspicion.ping_deadline =
                 Some(now + self.timing.probe_timeout * self.awareness.factor() + self.lag.slack());
@@ -170,8 +172,8 @@ impl Core {
             self.suspicions.values().map(Suspicion::due).min().unwrap_or(Duration::MAX);
     }
 
-    /// Whether our suspicion of `id` is probably our own fault: we still receive packets, and no other member has confirmed it. If so, the
-    /// suspicion timeout is extended by Lifeguard's local health factor.
+    /// Whether our suspicion of `id` is probably caused by a local problem: we still receive packets, yet no other member has confirmed it.
+    /// The suspicion timeout is then multiplied by Lifeguard's local health factor.
     fn is_likely_local_fault(&self, now: Duration, id: &NodeId) -> bool {
         let longest = self.timing.suspicion_bounds(self.members_alive()).0 * self.awareness.factor();
         self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX
@@ -192,7 +194,7 @@ impl Core {
         }
     }
 
-    /// Handles being declared dead by rejoining with a new identity.
+    /// Called when the pool has declared the local member dead. It responds by rejoining with a new identity.
     pub(super) fn declared_dead(&mut self, now: Duration) {
         self.apply_self_update(now, Member::down(self.id()));
     }
@@ -204,7 +206,8 @@ impl Core {
         }
     }
 
-    /// Raises our generation if the pool knows a higher generation at our address, as after a clock rollback or data loss.
+    /// Raises this member's generation counter above any that the pool knows for our address. That is needed after a clock rollback or data
+    /// loss.
     pub(super) fn supersede_reported_identity(&mut self, now: Duration) {
         let own = self.id();
         if self.reported_bump > own.bump()

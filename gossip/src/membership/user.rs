@@ -47,7 +47,7 @@ impl Core {
         is_new
     }
 
-    /// Merges a peer's event clock and recent events. When `joining`, events before that clock are ignored.
+    /// Merges a peer's Lamport clock and recent user events. When `joining`, events older than that clock are ignored.
     pub(super) fn catch_up(&mut self, clock: u64, events: &[SyncEvent<'_>], joining: bool) {
         self.user.witness(clock, joining);
         for e in events {

@@ -106,8 +106,8 @@ impl<T: Send + Sync> WatchReceiver<Watch, T> for Receiver<T> {
     fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
         cooperative(async move {
             loop {
-                // Register before checking, so that no wakeup is lost. Load `senders` before `version`, so that the last value
-                // is reported before the close.
+                // Register for notification before checking, so that no wakeup is lost. Load `senders` before `version`, so that a final
+                // value is reported before the channel's closing.
                 let notified = self.channel.changed.notified();
                 let is_closed = self.channel.senders.load(SeqCst) == 0;
                 let version = self.channel.version.load(SeqCst);

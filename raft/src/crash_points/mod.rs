@@ -1,9 +1,8 @@
 //! Crash tests for the log and snapshots: one run for each disk operation and each way of losing unsynced data.
 //!
-//! A seeded script of appends, votes, conflicts, commits, snapshots and purges drives the log store and state machine as openraft
-//! would. After a power cut, the disk must hold every acknowledged operation, and the interrupted one must be atomic (`model`).
-//! Reopening is also interrupted at each of its own operations. The script then continues, and the disk is checked again after a
-//! final power cut.
+//! A random sequence of storage operations (the *script*) drives the log store and state machine as openraft would. After a power cut, the
+//! disk must hold every acknowledged operation, and the interrupted one must be atomic. Reopening the storage is also interrupted at each
+//! step. The script then continues, and the disk is checked again after a final power cut.
 
 mod model;
 mod script;
@@ -116,7 +115,7 @@ struct Run {
     server: Server,
     model: Model,
     loss: Loss,
-    /// Randomizes data loss, independently of the script's RNG.
+    /// Decides which unsynced data is lost. It is separate from the RNG that generates the test's operations.
     loss_rng: SmallRng,
     cache_bytes: usize,
     /// Completed operations by kind.
@@ -194,7 +193,7 @@ impl Run {
         self.model.check_state(applied.as_ref(), &self.server.published.store.load())
     }
 
-    /// Continues on a copy until all existing segments are purged, to check that state stored only in those segments is preserved.
+    /// Continues the test on a copy of the disk until all existing segments are purged, to check that no state was held only in those.
     async fn check_after_purge(&self) -> Result<(), String> {
         let files = self.server.files.copy();
         let server = Server::open(&files, self.cache_bytes).await?;
@@ -228,8 +227,8 @@ impl Run {
     }
 }
 
-/// Runs the script of `seed` with a power cut at disk operation `at`. Returns the completed operations by kind, and whether the
-/// script ended before the cut.
+/// Runs the operations generated from `seed`, with a power cut at disk operation `at`. Returns the number of completed operations of each
+/// kind, and whether all of them finished before the cut.
 async fn run(seed: u64, at: u64, loss: Loss) -> Result<(BTreeMap<Kind, usize>, bool), String> {
     let files = MemFiles::new();
     let cache_bytes = [0, 600, 1 << 20][seed as usize % 3];
@@ -248,7 +247,7 @@ async fn run(seed: u64, at: u64, loss: Loss) -> Result<(BTreeMap<Kind, usize>, b
             }
         }
     }
-    // The power cut may have hit a background operation, in which case no script action failed.
+    // Also count a power cut that hit only background disk work, which makes none of the test's own operations fail.
     uninterrupted &= !run.server.files.is_dead();
     let rolled = run.server.files.paths();
     let last = rolled.iter().filter(|p| p.extension().is_some_and(|e| e == "wal")).max();

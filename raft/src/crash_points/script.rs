@@ -27,7 +27,7 @@ use types::{
     command::{Command, KvOp, Proposal},
 };
 
-/// The steps of a script. Votes are rare, so that the segment with the last vote gets purged.
+/// The sequence of operation kinds in a crash test. Votes are rare, so that the segment holding the last vote gets purged.
 pub const PLAN: [Kind; 31] = {
     use Kind::*;
     [

@@ -129,8 +129,7 @@ async fn compact(shared: &Shared) {
         at = Instant::now();
         if let Ok(index) = shared.trigger_snapshot().await {
             compacted = index;
-            // Keep the last timestamped entry, from which the log clock resumes. Otherwise a restart with a wrong wall clock would shift
-            // every TTL and lock delay.
+            // Keep the last log entry that has a timestamp, because the clock for TTLs and lock delays resumes from it after a restart.
             let purged =
                 last_time(&shared.log, index).map_or(index, |(kept, _)| kept.index.saturating_sub(1));
             if makes_room && shared.raft.trigger().purge_log(purged).await.is_err() {

@@ -34,7 +34,7 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
             matches!(&**change, EntryChange::Set { entry, .. } if !is_intention(entry))
         }
         Command::Acl(acl) => match &**acl {
-            // Logins are exempt, because an operator or a restarted controller needs a token for the other exempt writes.
+            // Allow logins on a full disk, because an operator or a restarted controller needs a token to delete data.
             AclCommand::TokenSet(write) => write.purpose == TokenPurpose::Create,
             AclCommand::PolicySet { create, .. }
             | AclCommand::RoleSet { create, .. }

@@ -1,6 +1,6 @@
-//! The injected fault `ack-before-fsync`: files that report data as synced while it is still in process memory.
+//! The deliberate bug `ack-before-fsync`, which tests must detect: files report data as synced before it is.
 //!
-//! Data in the page cache survives a killed process, so writes are really buffered here for a while.
+//! The data is held in process memory for a while, because data in the page cache would survive a killed process.
 
 use super::{File, Files, OsFiles, Space};
 use parking_lot::Mutex;

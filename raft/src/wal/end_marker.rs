@@ -1,7 +1,7 @@
 //! Records the newest segment outside the log, so that startup can detect that the end of the log was deleted.
 //!
-//! The record is stored in the name of an empty file, so it needs no data block and can be written on a full disk. It is written after the
-//! segment is on disk, so it may lag but is never ahead. Earlier releases ignore it.
+//! The record is the name of an empty file, so it can be written on a full disk. It is updated after the segment is on disk, so it never
+//! names a segment that does not exist yet. Earlier releases ignore it.
 
 use crate::storage::Files;
 use std::{io, path::PathBuf, sync::Arc};

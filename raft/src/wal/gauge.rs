@@ -20,7 +20,7 @@ pub struct Reading {
     pub space: Option<Space>,
     /// Why the next segment could not be allocated.
     pub spare_error: Option<Arc<io::Error>>,
-    /// The resource shortage that blocks the writer, which retries until it clears.
+    /// The resource shortage, such as a full disk, that blocks the log writer. The writer retries until it clears.
     pub shortage: Option<Arc<io::Error>>,
     /// Set while the newest segment is unlinked. Writes to it would succeed but be lost.
     pub deletion: Option<Arc<io::Error>>,
@@ -50,7 +50,7 @@ impl Gauge {
         self.reading.lock().clone()
     }
 
-    /// Resolves after any change other than timings or `room`. Supports a single waiter.
+    /// Resolves when the log writer's state changes, ignoring sync times and free space. Only one task may wait at a time.
     pub async fn changed(&self) {
         self.notify.notified().await;
     }

@@ -5,8 +5,8 @@ use smallvec::SmallVec;
 use std::borrow::Borrow;
 use types::Str;
 
-/// Maps a name or secret to row IDs. Keys are unique in the primary datacenter, but two rows can share a key while replication replaces or
-/// renames rows. Storing all IDs per key makes the index independent of the order of changes.
+/// Maps a name or secret to row IDs. Two rows can briefly share a key while ACL replication replaces or renames rows, so each key holds a
+/// list of IDs. The result is then independent of the order of the changes.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Lookup<K: Ord + Clone>(OrdMap<K, SmallVec<[Str; 1]>>);
 

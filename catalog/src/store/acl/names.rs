@@ -1,5 +1,6 @@
-//! Case-insensitive policy and role names. Apply stays case-sensitive for compatibility with earlier releases, so the leader resolves
-//! other spellings before it proposes.
+//! Case-insensitive lookup of policy and role names.
+//!
+//! Commands are applied case-sensitively, as in earlier releases, so the leader rewrites a name to its stored spelling before proposing.
 
 use super::AclTable;
 use std::sync::Arc;

@@ -49,8 +49,8 @@ pub(super) fn check(
     all.read(owner, |after| checker.check(before, after, owner, key))
 }
 
-/// Refuses a router or splitter that grows a chain past the limits. Runs before proposing; a stored chain that is already too large
-/// may keep its size or shrink.
+/// Rejects a router or splitter that would grow a discovery chain past the size limits. The leader calls it before proposing. A chain that
+/// is already too large may keep its size or shrink.
 pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> Checked {
     if !matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter) {
         return Ok(());
@@ -61,7 +61,7 @@ pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> 
     let checker = GraphChecker { tables, view: View::new(&after, &entry.tenancy) };
     let (mut old, mut new) = (Validator::default(), Validator::default());
     for (owner, service) in checker.affected((entry.tenancy.clone(), fold(&entry.name))) {
-        // An invalid chain is reported when the entry is applied.
+        // Stop measuring an invalid discovery chain. Its error is reported later, when the entry is applied.
         let Some(size) = new.size(&checker.view.of(&owner), &service) else { break };
         let mut stored = || old.size(&View::new(before, &owner), &service).unwrap_or_default();
         if size.shares > SHARES_MAX && size.shares > stored().shares {
@@ -90,8 +90,8 @@ pub(crate) fn check_provider_deletion(all: &Scoped<EntryTable>, owner: &Tenancy,
     all.read(owner, |table| checker.unused_provider(table, owner, key))
 }
 
-/// Rejects a write (`Some`) or deletion that would leave a peer-exported service with a discovery chain that a gateway cannot serve. Runs
-/// before proposing. A service that already has such a chain does not block other writes.
+/// Rejects a write (`Some`) or deletion that would give a service exported to a peer a discovery chain that mesh gateways cannot serve. The
+/// leader calls it before proposing. A service that already has such a chain does not block other writes.
 pub(crate) fn check_exports(
     before: &Scoped<EntryTable>,
     owner: &Tenancy,
@@ -219,7 +219,8 @@ impl<'a> GraphChecker<'a> {
                 self.check_services(services.collect())
             }
             EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver => {
-                // Revalidate the discovery chains that reach this service. The entry's former targets cannot have become invalid.
+                // Revalidate only the discovery chains that reach this service. Services that the entry used to point to are unaffected by
+                // the change.
                 self.check_services(self.affected(own()))
             }
             EntryKind::ServiceIntentions => {
@@ -370,7 +371,7 @@ impl<'a> GraphChecker<'a> {
                 }
             }
         }
-        // A TCP listener accepts a service of any protocol. Only [`Rules::Original`] revalidates it.
+        // Skip TCP listeners, which accept a service of any protocol. [`Rules::Original`] still revalidates them, as earlier releases did.
         let is_affected = |l: &IngressListener| l.protocol != "tcp" || self.view.rules() == Rules::Original;
         gateways
             .into_iter()

@@ -7,7 +7,7 @@ use types::{
     names::fold,
 };
 
-/// A sentinel key whose topic fires when any group in the partition changes, since any group may become the default.
+/// A placeholder entry key that a query can watch to learn of a change to any sameness group in the partition.
 pub(super) fn any_group() -> EntryKey {
     EntryKey::new(EntryKind::SamenessGroup, "")
 }

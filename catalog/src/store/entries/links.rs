@@ -18,7 +18,7 @@ pub(super) struct Link {
     pub partition: Str,
 }
 
-/// The config entries that reference each service, by lower-cased service name. `None` serves only as a range scan's lower bound.
+/// An index from a lower-cased service name to the config entries that reference it. A `None` link is never stored; it starts a range scan.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Links(OrdSet<(Str, Option<Link>)>);
 

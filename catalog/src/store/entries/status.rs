@@ -1,8 +1,7 @@
 //! Derives the status and the visible `ModifyIndex` of API gateways and routes when they are read.
 //!
-//! Controllers ignore an entry whose `ModifyIndex` is unchanged, so readers get the index of the last change to the entry or to anything
-//! that its status was computed from. The stored index and the log are unaffected: a check-and-set index is mapped to the stored one before
-//! the write is proposed.
+//! Kubernetes controllers ignore an entry whose `ModifyIndex` is unchanged, so the visible index also advances when the status may have
+//! changed. The stored index does not; the leader translates a check-and-set index to it before proposing the write.
 
 use super::EntryTable;
 use crate::scope::Scoped;

@@ -135,8 +135,9 @@ impl KvTable {
         }
     }
 
-    /// Merges the block that starts at `key` into its predecessor, once that key's tombstone is reaped. The cached index may still come
-    /// from the tombstone, which is harmless: no prefix reports an index below `reaped`.
+    /// Merges the block of keys that starts at `key` into the previous block, after that key's tombstone is reaped.
+    ///
+    /// The block's cached index may still be the tombstone's. That is harmless, because a prefix's index is never below `reaped` anyway.
     pub(super) fn merge_block(&mut self, key: &Str) {
         if let Some(index) = self.blocks.remove(key) {
             self.raise_block(key, index);

@@ -66,7 +66,7 @@ impl Journal {
     }
 
     pub fn record(&mut self, change: Change) {
-        // Skip duplicates: replacing an instance reports each group twice, for the old and the new version.
+        // Skip a duplicate: an update removes the old version of an instance and adds the new one, which reports the same group twice.
         let is_same = |last: &Arc<Change>| {
             (last.index, &last.key, &last.group) == (change.index, &change.key, &change.group)
         };
@@ -115,8 +115,8 @@ impl Journal {
         since: u64,
     ) -> Option<BTreeMap<&InstanceKey, Option<&Arc<Instance>>>> {
         let mut found = BTreeMap::new();
-        // The index up to which the group is known to be unchanged. The journal must reach back only this far, so idle services survive
-        // eviction.
+        // The group is known to be unchanged up to this index. The journal need only reach back to here, so a query on an idle service
+        // still succeeds after old records are evicted.
         let mut quiet_until = since;
         for change in self.changes.iter().rev() {
             if change.index <= quiet_until {

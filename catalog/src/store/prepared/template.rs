@@ -100,7 +100,7 @@ fn substitute(
     if template.template.kind != NAME_PREFIX_MATCH {
         return Err(format!("Bad Template.Type '{}'", template.template.kind));
     }
-    // The prefix matched case-insensitively, and case folding can change its byte length.
+    // Slice with `get`, because the prefix matched case-insensitively and so its byte length in `name` may differ.
     let suffix = name.get(template.name.len()..).unwrap_or("");
     let left = Cell::new(RENDERED_BYTES_MAX);
     let values = Values { full: name, prefix: &template.name, suffix, segment, groups, left };

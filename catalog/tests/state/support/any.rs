@@ -411,8 +411,8 @@ pub fn universe() -> Store {
     store
 }
 
-/// Commands excluded from generic generation: commands with a dedicated strategy, restores (they depend on earlier commands), and config
-/// entry writes (they are validated before proposing).
+/// Commands that are not built from random bytes: those with their own strategy, restores, which depend on earlier commands, and config
+/// entry writes, which the leader validates first.
 const NOT_GENERIC: [&str; 31] = [
     "Noop",
     "Register",

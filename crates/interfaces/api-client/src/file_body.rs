@@ -19,7 +19,7 @@ const CHUNK_BYTES: u64 = 64 << 10;
 #[derive(Clone)]
 pub(crate) struct FileBody {
     file: Arc<File>,
-    /// The read offset. The file's own cursor cannot be used, because a retry starts over while the previous attempt may still be reading.
+    /// The read offset. The file's own cursor is not used, because a retried request shares the file with the previous attempt.
     at: u64,
     left: u64,
     progress: Arc<dyn Fn(u64) + Send + Sync>,

@@ -14,7 +14,7 @@ impl Path {
     /// Appends `name` to `route` as a single segment, escaping slashes, because IDs can be URLs or paths.
     pub fn of(route: &str, name: &str) -> Self {
         let name = match name {
-            // Unescaped, these would be resolved as dot segments.
+            // Escape the dots, or the server would resolve the name as a relative path segment.
             "." | ".." => name.replace('.', "%2E"),
             _ => utf8_percent_encode(name, STEP).to_string(),
         };

@@ -89,7 +89,7 @@ impl Ask {
         let prefix = &settings.address.prefix;
         Ok(here(
             if location.starts_with("/v1/") && !prefix.is_empty() && self.path.starts_with(prefix.as_str()) {
-                // The agent is unaware of the reverse proxy's path prefix, so add it back.
+                // The agent's redirect lacks the path prefix of the reverse proxy in front of it, so add that prefix back.
                 format!("{prefix}{location}")
             } else if location.starts_with('/') {
                 location.to_owned()

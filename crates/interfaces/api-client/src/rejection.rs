@@ -72,7 +72,7 @@ const TEMPLATES: &str = "`acl templated-policy list` shows the names, such as bu
 
 /// Fragments of Consul-compatible error messages, each with a remedy to show alongside.
 const REMEDIES: &[(&str, &str)] = &[
-    // This 403 is about the peering token, not the ACL token.
+    // This 403 concerns the peering token, so it must not get the advice for ACL tokens.
     (
         "a new peering token must be generated",
         "A peering token works once. Run \"peering generate-token\" in the other cluster.",

@@ -160,7 +160,7 @@ pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry) {
     json.end_object();
 }
 
-/// Undoes the normalizations that clients should not see: the copied `protocol` key, and sources moved to the dry-run list.
+/// Returns a config entry as the client wrote it. Storing it had copied the `protocol` key and moved dry-run sources to a separate list.
 fn as_written(entry: &ConfigEntry) -> Cow<'_, ConfigEntry> {
     let body = if let EntryBody::ProxyDefaults(body) = &entry.body
         && let Some(config) = body.config.as_ref().and_then(service_config::settings::without_protocol_alias)
@@ -321,12 +321,12 @@ impl Sink for JsonSink<'_> {
     }
 }
 
-/// Returns the client-visible name of an entry before normalization. Singleton kinds have a fixed name.
+/// Returns the name under which clients see a config entry. A kind that has only one instance has a fixed name.
 pub fn shown_name(entry: &ConfigEntry) -> Str {
     use types::entry::{MESH_NAME, PROXY_DEFAULTS_NAME};
     match entry.kind() {
         EntryKind::Mesh => Str::new_static(MESH_NAME),
-        // Clients always report the fixed name, whatever name was submitted.
+        // Consul's clients report this fixed name regardless of the name that was submitted.
         EntryKind::ProxyDefaults => Str::new_static(PROXY_DEFAULTS_NAME),
         _ => entry.name.clone(),
     }

@@ -66,7 +66,7 @@ impl Context {
         self.rpc.admit(true, Instant::now()).map_err(status)
     }
 
-    /// Resolves a token. A call without a token is anonymous, because the server's default token never applies to remote clients.
+    /// Resolves a call's ACL token. A call without one is anonymous: the server's default token is never used for remote clients.
     pub(crate) async fn identify(&self, token: &SecretToken) -> Result<Caller, Status> {
         self.rpc.identify(token).await.map_err(status)
     }

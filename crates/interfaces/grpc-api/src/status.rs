@@ -13,7 +13,7 @@ pub fn status(error: RequestError) -> Status {
         Some(Denial::ReadOnlyReplica) => Code::FailedPrecondition,
         Some(Denial::NothingToDelete) => Code::NotFound,
         Some(Denial::CaBusy | Denial::RateLimited) => Code::ResourceExhausted,
-        // Unlike `RESOURCE_EXHAUSTED`, this code does not make the client switch servers, which would not help here.
+        // Use `UNAVAILABLE`, because `RESOURCE_EXHAUSTED` makes the client switch servers, which does not help with the write rate limit.
         Some(Denial::WriteRateLimited) => Code::Unavailable,
         None => match error {
             RequestError::Refused(_) | RequestError::Filter(_) | RequestError::NoPathToDatacenter => {

@@ -63,8 +63,7 @@ impl Client {
         metadata: HeaderMap,
         messages: Body,
     ) -> Result<Receiver, ReceiveError> {
-        // Omit the user agent. The accepting side of a peering assumes that a client with a user agent is Consul, and sends it smaller
-        // messages.
+        // Send no user agent: a Praetor server assumes that a peer with a user agent is Consul, and sends it smaller messages.
         let request =
             Request::post(uri).header(header::CONTENT_TYPE, GRPC_CONTENT_TYPE).header(header::TE, "trailers");
         let mut request = request.body(messages).map_err(transport)?;

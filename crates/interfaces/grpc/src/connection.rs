@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub struct Keepalive {
     /// Idle time before a ping.
     pub interval: Duration,
-    /// How long to wait for the acknowledgement before closing the connection.
+    /// How long to wait for the reply to a keepalive ping before closing the connection.
     pub timeout: Duration,
 }
 
@@ -26,7 +26,7 @@ pub(crate) async fn run(io: Box<dyn Io>, router: Router, keepalive: Keepalive, s
     let spawner = Spawner(Arc::downgrade(&tasks));
     let service = service_fn(|request| {
         let (router, spawner) = (router.clone(), spawner.clone());
-        // Box the future, so that its memory is freed when it completes rather than when a long-lived stream ends.
+        // Box the future, so that its memory is freed once the response starts. The task itself lives as long as the response stream.
         Box::pin(async move {
             let mut response = router.call(request).await;
             if let Some(task) = streaming::attach(&mut response) {

@@ -1,9 +1,8 @@
-//! Accepts the empty `:authority` that consul-dataplane and Consul's Kubernetes controllers send.
+//! Accepts the empty `:authority` header that consul-dataplane and Consul's Kubernetes controllers send.
 //!
-//! The `h2` crate always resets a stream with an empty `:authority`, but accepts a missing `:authority`. grpc-go sends the header as the
-//! last pseudo-header, encoded as a one-byte index into HPACK's static table (RFC 7541, appendix A). This module overwrites that byte with
-//! the index of an empty `accept` header, which changes neither frame lengths nor the dynamic table. Any other encoding passes through
-//! unchanged, and `h2` still validates everything.
+//! The `h2` crate resets a stream with an empty `:authority`, but accepts one without that header. grpc-go encodes it as a one-byte index
+//! into HPACK's static table (RFC 7541, appendix A), after the other pseudo-headers. This module replaces that byte with the index of an
+//! empty `accept` header, so frame lengths and the dynamic table do not change. Other encodings pass through to `h2`.
 
 use std::{
     io::{self, IoSlice},

@@ -1,10 +1,9 @@
 //! Response streams with back-pressure and a send timeout.
 //!
-//! A plain tonic stream has two drawbacks for thousands of long-lived calls. It cannot time out, because it is not polled while the client
-//! is not reading. It also keeps a buffer the size of its largest message until it ends.
+//! A plain tonic stream is unsuitable for thousands of long-lived calls. It cannot time out, because it is not polled while the client is
+//! not reading, and it keeps a buffer the size of its largest message.
 //!
-//! Here the handler runs as a task owned by the connection, and each message's buffer is freed once sent. A response extension passes the
-//! task and the response body to the connection.
+//! Here the handler runs as a task that the connection owns, and each message's buffer is freed once it is sent.
 
 use crate::codec::{Codec, correct_size_error};
 use bytes::Bytes;
@@ -29,7 +28,7 @@ const QUEUE_MAX: usize = 4;
 /// How long a send waits for room in a stream's full queue before it fails.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A stream's queue of outgoing frames. They are boxed because a tokio channel allocates 32 slots, whatever its bound.
+/// A stream's queue of outgoing frames. Frames are boxed to keep the queue small: a tokio channel allocates 32 slots, whatever its bound.
 type Queue = mpsc::Sender<Box<Result<Frame<Bytes>, Status>>>;
 
 /// Creates a frame queue and the HTTP body that streams the queued frames.
@@ -38,7 +37,7 @@ fn queue() -> (Queue, Body) {
     (queue, Body::new(StreamBody::new(ReceiverStream::new(frames).map(|frame| *frame))))
 }
 
-/// The stream type of a method that returns [`streaming()`]: a placeholder that the connection replaces.
+/// The stream type to declare for a method that returns [`streaming()`]. It is an empty placeholder; the connection supplies the real body.
 pub type ResponseStream<T> = tokio_stream::Empty<Result<T, Status>>;
 
 /// The client disconnected or stopped reading.
@@ -108,8 +107,8 @@ where
     response
 }
 
-/// Builds the trailers for a status. A message that needs no percent-encoding is sent verbatim, because tonic would encode spaces and
-/// quotes, and Envoy logs the message undecoded.
+/// Builds the trailers for a gRPC status. tonic would percent-encode spaces and quotes in the message, which Envoy logs without decoding,
+/// so the message is sent verbatim where that is valid.
 fn trailers(status: &Status) -> Result<HeaderMap, Status> {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers)?;

@@ -62,7 +62,7 @@ pub(crate) async fn refuse(
     if route.pattern == "/v1/config/" && ctx.tail.split('/').next() == Some(kind) && is_operator(ctx).await {
         return None;
     }
-    // For a config entry write, only the body reveals the entry kind.
+    // Parse the body to see whether this write changes the rate limits, because the path does not name the config entry's kind.
     if route.pattern == "/v1/config"
         && let Handler::Wait(write, _) = handler
         && is_operator(ctx).await

@@ -105,8 +105,7 @@ impl Loopback {
                 .map_err(LoopbackError::Body)?;
             Ok(LoopbackAnswer { status, index, hash, body: body.to_bytes() })
         };
-        // Drive the client and server sides in this future, so that dropping it cancels both. The connection closes only after the
-        // response.
+        // Run both ends of the in-memory connection in this future, so that dropping it cancels both.
         let ends = async {
             let _ = tokio::join!(server, connection);
             std::future::pending::<Result<LoopbackAnswer, LoopbackError>>().await

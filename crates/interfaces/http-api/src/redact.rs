@@ -40,7 +40,7 @@ const PUBLIC: &[&str] = &[
     "wait",
     "wan",
 ];
-/// Path prefixes that may precede a token secret. The legacy ACL API puts secrets there, and clients confuse secret and accessor IDs.
+/// Path prefixes after which a token's secret may appear: in the legacy ACL API, or when a client sends it instead of the accessor ID.
 const SECRET_PATHS: [&str; 4] = ["/acl/token/", "/acl/info/", "/acl/clone/", "/acl/destroy/"];
 /// Substrings that indicate that a secret follows, such as a `token=` that was appended to a URL with the wrong separator.
 const SECRET_PREFIXES: [&str; 3] = ["token=", "token%3d", "value: '"];
@@ -91,7 +91,8 @@ fn scrub(text: &str) -> String {
     let mut rest = &text[..cut.unwrap_or(text.len())];
     let mut out = String::new();
     while let Some(next) = rest.chars().next() {
-        // Keep accessor IDs, which identify the client. Also keep a UUID after a dash: it is part of a name, e.g. a Nomad service ID.
+        // Do not redact accessor IDs, which are not secret. Nor redact a UUID after a dash, which is part of a name such as a Nomad service
+        // ID.
         let secret = if starts_with_uuid(rest) && !out.ends_with("AccessorID '") && !out.ends_with('-') {
             Some(UUID_BYTES)
         } else if out.ends_with("://") {

@@ -35,7 +35,7 @@ use types::{
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Initial and maximum backoff after a failed query.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
-/// Number of events buffered for a slow client. Changes that occur while the buffer is full are covered by the next event.
+/// The number of events buffered for a slow client. No change is lost when the buffer is full, because the next event includes it.
 const EVENT_BUFFER: usize = 1;
 
 /// Starts an event stream with the results of a read.
@@ -159,7 +159,7 @@ fn paced(plan: &mut Read) -> Poller {
     Poller::new(pace, seed).resume(plan.options.min_index)
 }
 
-/// Streams a change query. After an error it resends all rows, because a disaster recovery may have replaced the servers' state.
+/// Streams the results of a `/v1/changes` query. After an error it resends all rows, because the servers' state may have been replaced.
 async fn stream_changes(
     server: &Shared,
     mut plan: Read,
@@ -179,7 +179,7 @@ async fn stream_changes(
                     if let QueryResult::Changes(changes) = &response.result { Some(changes) } else { None };
                 query.epoch = changes.map(|changes| changes.epoch);
                 let event = if changes.is_some_and(|changes| changes.is_unchanged()) {
-                    // An ID without data dispatches no event, but advances the client's resume position.
+                    // Send only the event ID. The client dispatches no event for it, but resumes from that ID after a reconnect.
                     format!("id: {index}\n\n").into()
                 } else if let Reply { status: StatusCode::OK, body: ReplyBody::Bytes(body), .. } =
                     plan.show(&response)

@@ -12,13 +12,14 @@ use std::{
 
 type Alarm = Pin<Box<tokio::time::Sleep>>;
 
-/// A per-connection timer whose deadline is cheap to extend. Extending only records the new deadline; the runtime's shared timer wheel is
-/// updated when the old deadline fires. The sleeps that hyper creates for each request all reuse one Tokio timer.
+/// A per-connection timer whose deadline is cheap to extend.
+///
+/// hyper creates a new sleep for each request. Here they all share one Tokio timer, which is reset only when its old deadline fires.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct PatientTimer(Arc<Mutex<Option<Alarm>>>);
 
 impl PatientTimer {
-    /// Releases the Tokio timer during a blocking query, because many such requests wait concurrently.
+    /// Frees the Tokio timer while the connection waits in a blocking query, to save memory when thousands of them wait.
     pub(crate) fn rest(&self) {
         *self.0.lock() = None;
     }
@@ -26,7 +27,7 @@ impl PatientTimer {
 
 struct LazySleep {
     until: Instant,
-    /// Fires at or before `until`. Always `Some` until drop.
+    /// The Tokio timer, set to fire at or before `until`. It is `None` only during drop.
     alarm: Option<Alarm>,
     owner: PatientTimer,
 }

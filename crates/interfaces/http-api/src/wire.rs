@@ -37,7 +37,7 @@ pub(crate) struct Wire {
     source: Option<Source>,
 }
 
-/// The cache key: all inputs that determine the encoded bytes.
+/// The key of the cached encoded response: all inputs that determine its bytes.
 struct Source {
     head: Head,
     body: Bytes,

@@ -18,8 +18,9 @@ const RESERVED: [&str; 8] = [
     "fd00:ec2::/32",
 ];
 
-/// The networks that may be dialed. A reserved address needs an entry that lies within its reserved range, so `0.0.0.0/0` does not allow
-/// it.
+/// The networks that may be dialed.
+///
+/// Loopback, link-local and other reserved addresses are allowed only by an entry inside their own range, not by `0.0.0.0/0`.
 #[derive(Clone, Debug)]
 pub struct AllowList(pub Vec<Cidr>);
 

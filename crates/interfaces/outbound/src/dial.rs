@@ -51,7 +51,7 @@ pub enum DialError {
     /// The task of a connection attempt panicked or was cancelled.
     #[error("dial tcp: {0}")]
     Task(JoinError),
-    /// A [confined](Dialer::confined) dialer failed locally, before trying its target.
+    /// A [confined](Dialer::confined) dialer failed for a local reason, such as a resolver failure, so its target was not tried.
     #[error("{0}: the checker's resolver or sockets failed")]
     Local(Box<Self>),
     /// The TLS settings are invalid, or the handshake failed.

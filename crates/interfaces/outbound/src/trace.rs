@@ -1,4 +1,4 @@
-//! Records how far the connections of one request got.
+//! Records the progress of a request's name lookups and connection attempts, to tell a local failure from an unhealthy target.
 
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
@@ -9,8 +9,7 @@ pub struct DialTrace(pub(crate) Arc<Mutex<Progress>>);
 
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// Whether the last connection attempt never reached the dial: the lookup is pending, the address is not allowed, or a local error
-    /// occurred.
+    /// Whether the target was never dialed, because its name lookup is pending, its address is not allowed, or a local error occurred.
     pub target_untried: bool,
     pub lookup_time: Duration,
 }

@@ -352,7 +352,7 @@ pub async fn history(seed: u64) -> (Vec<String>, usize) {
     (world.journal.failures(), world.journal.disks_lost())
 }
 
-/// Delayed entries reach a follower only after it has lost its disk. By then, the leader's snapshot covers the entries that follow.
+/// Delays some entries until their follower has lost its disk, and the leader has compacted the following entries into a snapshot.
 pub async fn late_entries_after_a_snapshot() -> Vec<String> {
     let world = World::started(1, 3).await;
     world.up()[0].bootstrap(world.everyone()).await.unwrap();

@@ -37,8 +37,8 @@ pub(super) fn text_of(body: &[u8]) -> Result<Cow<'_, str>, BadText> {
     }
 }
 
-/// Replaces lone surrogate escapes such as `\ud83d` with U+FFFD, or returns `None` if there are none. Clients produce them when they
-/// truncate a string. They encode no character, so nothing is lost.
+/// Replaces unpaired UTF-16 surrogate escapes such as `\ud83d` with U+FFFD, or returns `None` if there are none. Clients produce them by
+/// truncating a string in the middle of a character.
 pub(super) fn without_halves(text: &str) -> Option<String> {
     let code = |at: usize| {
         let digits = text.get(at..at + 6)?.strip_prefix("\\u")?;

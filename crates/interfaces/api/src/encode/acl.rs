@@ -99,7 +99,7 @@ fn token_fields(o: &mut Object<'_>, t: &AclToken) {
         time(o, key!("ExpirationTime"), at);
     }
     time(o, key!("CreateTime"), t.created_at_ms);
-    // Exclude the secret, since callers who cannot read it still see the hash.
+    // Leave the token's secret out of the hash, which is also shown to callers who may not read the secret.
     hash(o, &AclToken { secret: SecretToken::default(), index: RaftIndex::default(), ..t.clone() });
     owner(o, &t.tenancy);
     o.index(t.index);

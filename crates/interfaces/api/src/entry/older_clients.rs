@@ -11,7 +11,7 @@ use types::entry::{ConfigEntry, Sink};
 /// The `Meta` key that lists the Praetor-only fields that a config entry uses. It is never stored.
 pub const FIELDS_KEY: &str = "praetor-fields";
 
-/// Maps each list's name to the fields that identify its items. Items of other lists are identified by all the fields that Consul knows.
+/// For each list in a config entry, the fields that identify an item. In any other list, an item is identified by all its Consul fields.
 const IDENTITIES: [(&str, &[&str]); 9] = [
     ("Routes", &["Match"]),
     ("Rules", &["Matches"]),
@@ -54,7 +54,7 @@ pub fn restore(written: &ConfigEntry, stored: &ConfigEntry) -> Result<ConfigEntr
     decode_for(&merged, &written.tenancy).map_err(|e| RestoreError(e.to_string()))
 }
 
-/// Returns the entry without its Praetor-only fields. Access that those fields restricted is denied or removed, so it is never widened.
+/// Returns the entry without its Praetor-only fields. Where such a field restricted access, the result denies that access entirely.
 pub fn for_consul(entry: &ConfigEntry) -> Json {
     let mut entry = entry.clone();
     entry.meta.remove(FIELDS_KEY);
@@ -78,8 +78,7 @@ fn to_json(entry: &ConfigEntry, praetor_fields: bool) -> Json {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Restores into `written` the fields that the client dropped. `full` is the stored value, and `known` is the part of it that the client
-/// understands.
+/// Copies back into `written` the fields that a client dropped. `full` is the stored value, and `known` is that value as the client saw it.
 fn graft(name: &str, full: &Json, known: &Json, written: &mut Json) -> Result<(), String> {
     match (full, known, written) {
         (Json::Object(full), Json::Object(known), Json::Object(written)) => {
@@ -89,7 +88,7 @@ fn graft(name: &str, full: &Json, known: &Json, written: &mut Json) -> Result<()
                     Some(known) if known == value => {}
                     Some(known) => match written.get_mut(key).filter(|v| !v.is_null()) {
                         Some(written) => graft(key, value, known, written)?,
-                        // The block has only Praetor fields, so it looked empty to the client, which omitted it. Restore the whole block.
+                        // This block has only Praetor fields, so the client saw it as empty and omitted it. Restore the whole block.
                         None if pruned(known).is_null() => drop(written.insert(key.clone(), value.clone())),
                         None => {}
                     },

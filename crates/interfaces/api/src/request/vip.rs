@@ -27,7 +27,7 @@ pub enum AddressError {
     /// The list is too long.
     #[error("cannot associate more than {ADDRESSES_MAX} manual virtual IPs with the same service")]
     TooMany,
-    /// An address is of the wrong family.
+    /// The address is IPv6, but virtual IPs must be IPv4.
     #[error("\"{0}\" is not a valid IPv4 address")]
     Ipv6(Ipv6Addr),
     /// An address cannot be parsed. Consul prints it as `<nil>`.

@@ -50,7 +50,7 @@ impl Defaults {
         let (sender, rows) = watch::channel(None);
         let list = List { rows, created: now, used: Arc::new(Mutex::new(now)) };
         lists.push(key, list.clone());
-        // Use a short backoff, because requests read only the cache and never fetch the list themselves.
+        // Retry with a short backoff, because HTTP requests only read this cache and cannot fetch the list themselves.
         let pace = rpc::Pace { pause_max: 2 * PACE.pause, ..PACE };
         let mut follower = Follower::new(query.clone(), options.clone(), pace, server.random());
         let (port, stop, used) = (server.query.clone(), server.tasks.shutdown().clone(), list.used.clone());

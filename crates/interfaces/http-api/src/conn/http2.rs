@@ -56,7 +56,7 @@ pub(crate) async fn drive(
         tls::linger(io.as_mut()).await;
     }
     drop(io);
-    // Loop, because a stream that is still starting may spawn its handler while this waits.
+    // Repeat until no handler is left, because a stream that was just opened may spawn its handler during the wait.
     while !tasks.lock().is_empty() {
         let mut running = std::mem::take(&mut *tasks.lock());
         while running.join_next().await.is_some() {}
@@ -68,7 +68,7 @@ struct Connection {
     peer: Option<IpAddr>,
     shutdown: Shutdown,
     spawner: Spawner,
-    /// A single permit that lets one stream run without counting against the connection limits, where the connection already counts.
+    /// A permit for one stream that does not count against the connection limits, because its connection has already been counted.
     prepaid: Arc<Semaphore>,
 }
 

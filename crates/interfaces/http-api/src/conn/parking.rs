@@ -1,8 +1,8 @@
 //! Parks blocking queries, so that they wait without holding hyper's buffers.
 //!
-//! The handler of a blocking query runs as a separate future. When it blocks, the hyper connection is dropped and the future is kept.
-//! Once it completes, [`crate::wire`] encodes the response. For the rare responses that it cannot encode, a new hyper connection
-//! reads a placeholder request and writes the response. The handler runs once and is unaware of parking.
+//! When the handler of a blocking query starts to wait, the hyper connection is dropped and only the handler's future is kept. Once that
+//! completes, [`crate::wire`] encodes the response. In the rare cases that it cannot, a new hyper connection is given a placeholder request
+//! and writes the response.
 
 use crate::{heads::Target, respond::Outcome};
 use http::{HeaderMap, HeaderValue, Version, header, request::Parts};

@@ -1,4 +1,4 @@
-//! A client's byte stream. Several hyper `Connection` objects may serve it, one after another.
+//! A client's byte stream. It outlives any one hyper `Connection`, because that is dropped while a blocking query waits.
 
 use crate::accept::Io;
 use bytes::{Buf as _, Bytes};
@@ -21,8 +21,9 @@ const READ_AHEAD_BYTES: usize = 4096;
 
 /// The first bytes of every response, which can be sent early to probe for a disconnect.
 const PREFIX: &[u8; 7] = b"HTTP/1.";
-/// Delay in milliseconds before each byte of `PREFIX` is sent to probe for a disconnect. If the client is gone, one write provokes a TCP
-/// reset and a later write reports it. The delays grow to cover long round trips and late disconnects.
+/// The delay in milliseconds before each byte of `PREFIX` is sent to detect a disconnected client.
+///
+/// The first write to a closed connection causes a TCP reset, and only a later write fails. The delays grow to cover slow links.
 const PROBE_PAUSES: [u64; PREFIX.len()] = [0, 0, 10, 200, 2_000, 20_000, 120_000];
 
 /// A stream with pushed-back input that hyper reads first.
@@ -58,10 +59,10 @@ impl Transport {
         Poll::Ready(Ok(!self.unread.is_empty()))
     }
 
-    /// Resolves when the client of a parked request has disconnected. Pipelined requests are kept.
+    /// Resolves when the client of a waiting blocking query has disconnected. Pipelined requests are kept.
     ///
-    /// EOF is not conclusive, because a client may half-close and keep reading. Only a write detects a disconnect, so after EOF the
-    /// start of the response is sent early, byte by byte.
+    /// EOF alone proves nothing, because a client may half-close and keep reading. After EOF, the first bytes of the response are therefore
+    /// sent early, one at a time, to see whether a write fails.
     pub(super) fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             match ready!(self.stream.poll_ahead(cx)) {
@@ -128,7 +129,7 @@ impl AsyncWrite for Transport {
 /// The transport, borrowed by a hyper connection.
 pub(super) struct Lent<'a> {
     pub(super) transport: &'a mut Transport,
-    /// Whether the last output operation was a completed flush, which implies that hyper's own write buffer was empty.
+    /// Whether the last output operation was a completed flush. If so, hyper holds no unwritten output.
     pub(super) flushed: &'a AtomicBool,
     /// Set during a request that may never end. EOF then counts as a client disconnect.
     pub(super) open_ended: &'a AtomicBool,
@@ -179,7 +180,7 @@ impl AsyncWrite for Lent<'_> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.output().poll_flush(cx))?;
         self.flushed.store(true, Relaxed);
-        // Check for a disconnect here: during a response hyper never reads, but it flushes on every poll.
+        // Check for a client disconnect in `poll_flush`, because it is the only method that hyper keeps calling during a streamed response.
         if self.open_ended.load(Relaxed) {
             match self.transport.stream.poll_ahead(cx)? {
                 Poll::Ready(Ahead::End) => return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),

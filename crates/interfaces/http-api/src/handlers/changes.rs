@@ -10,7 +10,7 @@ use types::{
     query::{Query, QueryResponse, QueryResult},
 };
 
-/// Query parameters that `/v1/changes` rejects, because they make a row depend on more than its own service instance.
+/// Query parameters that `/v1/changes` rejects. With them, an instance's result could change although the instance itself did not.
 const UNSUPPORTED: [&str; 5] = ["near", "merge-central-config", "sameness-group", "sg", "cached"];
 
 pub(crate) fn entries(ctx: &Ctx<'_>) -> Result<Read, HttpError> {

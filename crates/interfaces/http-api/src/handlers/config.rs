@@ -109,7 +109,7 @@ async fn set_with_stored_fields(
     let options = plain_options(ctx, ctx.datacenter());
     for _ in 0..ATTEMPTS_MAX {
         let QueryResult::ConfigEntry(Some(stored)) = ask(ctx, query.clone(), &options).await?.result else {
-            // Reject the write. Otherwise an entry copied to a new name would silently lose its Praetor-only fields.
+            // No stored entry has the Praetor-only fields. Reject the write, or an entry copied to a new name would silently lose them.
             return Err(HttpError::bad_request(format!(
                 "The entry lacks the fields that its Meta key {FIELDS_KEY:?} names, and no stored entry has them; \
                  remove the key to write it without them"

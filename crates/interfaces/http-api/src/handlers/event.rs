@@ -74,7 +74,7 @@ pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
                 api::encode::user_events(&mut out, events.iter().map(Arc::as_ref));
                 return Ok(ctx.filtered(dropped, Reply::json(out).with("x-consul-index", &index.to_string())));
             }
-            // The next iteration checks for both new events and the deadline.
+            // Ignore whether the wait timed out: the next iteration checks for both new events and the deadline.
             let _ = tokio::time::timeout_at(deadline, changed).await;
         }
     })

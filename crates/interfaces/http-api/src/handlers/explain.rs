@@ -78,7 +78,7 @@ pub(crate) async fn explained(ctx: &Ctx<'_>, budget: &Explanations, reply: Reply
     let Ok(Ok(resolved)) = timeout(ASIDE_MAX, resolve_request_token(ctx)).await else { return reply };
     let mut explanation = explanation_json(ctx, &resolved, true, &permission);
     if explanation["Allow"] == true {
-        // The rules changed after the request was denied.
+        // The rules now allow the request, so they changed after it was denied. Send the denial without an explanation.
         return reply;
     }
     explanation["Permission"] = format!("{}:{}", permission.resource.name(), permission.level.name()).into();

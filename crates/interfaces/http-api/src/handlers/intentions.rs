@@ -92,8 +92,9 @@ fn deletion(tenancy: &Tenancy, destination: &Str, cas: Option<u64>) -> Command {
     Command::ConfigEntryDelete { tenancy: tenancy.clone(), kind, name: destination.clone(), cas }
 }
 
-/// Checks write permission for a request that changes nothing. Only the primary datacenter knows which policies apply, so this submits a
-/// delete there with a CAS index that never matches.
+/// Checks the caller's write permission when a request turns out to change nothing.
+///
+/// Only the primary datacenter knows which policies apply, so this sends it a delete with a check-and-set index that never matches.
 async fn require_write(ctx: &Ctx<'_>, tenancy: &Tenancy, destination: &Str) -> Result<(), HttpError> {
     ctx.server.submit.submit(None, &ctx.token(), deletion(tenancy, destination, Some(0))).await?;
     Ok(())
@@ -258,7 +259,8 @@ pub(crate) fn exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         let entry = match entry_of(ctx, ctx.datacenter(), &pair.tenancy, &pair.destination).await {
             Ok(entry) => entry,
             Err(refused) if refused.status == StatusCode::FORBIDDEN => {
-                // The token cannot read the destination, but may read the source. Return the denial, not a 404, if no intention is visible.
+                // The token cannot read the destination, but it may see the intention through its source. If it sees none, return the
+                // denial, not a 404.
                 let all = all_entries(ctx, ctx.datacenter(), &pair.tenancy).await.map_err(generic_denial)?;
                 let own = |entry: &Arc<ConfigEntry>| {
                     entry.tenancy == pair.tenancy && entry.name.eq_ignore_ascii_case(&pair.destination)

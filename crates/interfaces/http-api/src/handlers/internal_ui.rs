@@ -287,8 +287,8 @@ async fn read_mesh(ctx: &Ctx<'_>, focus: Option<&str>, with_graph: bool) -> Resu
         drop(futures_util::future::select_all(changes).await.0?);
     }
     let non_blocking = QueryOptions { min_index: 0, filter: None, ..options.clone() };
-    // Read the indexes before the data. An index read afterwards could include a write that the data lacks, and the client's next
-    // blocking query would miss it.
+    // Read the Raft indexes before the data. Otherwise the index could cover a write that the data lacks, and the client's next blocking
+    // query would miss that write.
     let mut index = 0;
     for query in watched {
         index = index.max(ask(ctx, query, &non_blocking).await?.meta.index);
@@ -406,7 +406,8 @@ pub(crate) fn mesh<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// Lists only the services. It reads no config entries, so they cannot wake a blocking query or mark the result as filtered by ACLs.
+/// Lists only the services, without calls. No config entries are read, so a change to one does not wake a blocking query, and one that ACLs
+/// hide does not mark the result as filtered.
 async fn services_only(ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
     let options = QueryOptions { filter: None, ..query_options(ctx, Family::Other)? };
     let (rows, meta) = instances(ctx, &options).await?;

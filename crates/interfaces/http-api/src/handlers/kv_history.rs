@@ -45,7 +45,7 @@ pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
         else {
             return Err(unexpected());
         };
-        // Start from the stored limits, because resetting an omitted limit to its default could discard key versions.
+        // Apply the request on top of the stored retention limits. Resetting an omitted limit to its default could discard key versions.
         let stored = rows.iter().find(|row| row.prefix == prefix).map(|row| row.retention);
         let retention = api::request::history_retention(&body, stored.unwrap_or_default())
             .map_err(|e| HttpError::bad_request(format!("Request decode failed: {e}")))?;

@@ -101,8 +101,8 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// Validates a client-supplied prepared query ID, which requires `acl:write`. Lookups try IDs before names, so an ID equal to another
-/// query's name would hijack that query's clients.
+/// Validates a prepared query ID that the client chose. Choosing one requires `acl:write`, because lookups try IDs before names: an ID
+/// equal to another query's name would hijack that query's clients.
 async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
     if ctx.config.acl_enabled {
         let caller = ctx.agent().caller(&ctx.token()).await?;

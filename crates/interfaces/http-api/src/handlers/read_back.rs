@@ -3,10 +3,10 @@
 use crate::error::HttpError;
 use http::StatusCode;
 
-/// Returns the object that was read back after a write, or `submitted` if that failed. `rows` extracts the objects from `read`.
+/// Returns the object as it was read back after a write, or `submitted` if that read failed. `rows` extracts the objects from `read`.
 ///
-/// The read-back can fail: the write may have revoked its own token's access, the leader may be gone, or another write may have deleted the
-/// object. The write is already applied, so reporting a failure would make the client repeat it or lose a new token's secret.
+/// The read can fail because the write revoked its own token's access, the leader is gone, or the object was deleted again. The write is
+/// already applied, so reporting an error would make the client repeat it or lose a new token's secret.
 pub(super) fn or_submitted<A, T>(
     read: Result<A, HttpError>,
     rows: impl FnOnce(A) -> Option<Vec<T>>,

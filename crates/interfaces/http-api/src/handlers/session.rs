@@ -42,8 +42,8 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
             ctx.server.submit.submit(datacenter.as_deref(), &token, Command::SessionCreate(Box::new(session)))
         };
         let mut done = submit(session).await;
-        // Retry without the default `serfHealth` check if the node lacks it. This cannot be decided up front, because the token may be
-        // unable to read the node's checks. Older servers also do not support optional checks.
+        // If the node has no `serfHealth` check, retry creating the session without that default check. The agent cannot look this up
+        // first, because the token may not be allowed to read the node's checks.
         if let Some(mut session) = fallback
             && matches!(&done, Err(RequestError::Refused(text)) if *text == missing_check(SERF_HEALTH))
         {

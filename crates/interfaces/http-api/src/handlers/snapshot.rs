@@ -49,9 +49,10 @@ pub(crate) fn save<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// Restores a datacenter's state from an archive. The state is forwarded as it arrives and committed only after the whole archive is
-/// verified, so a corrupt archive changes nothing. Consul's archives are converted first; records that cannot be converted fail the
-/// restore unless `allow-loss` is set.
+/// Restores a datacenter's state from a snapshot archive.
+///
+/// The data is forwarded as it arrives, but committed only once the whole archive is verified, so a corrupt archive changes nothing. A
+/// Consul archive is converted first; a record that cannot be converted fails the restore unless `allow-loss` is set.
 pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> ReplyFuture<'a> {
     Box::pin(async move {
         if ctx.params.has("stale") {
@@ -124,7 +125,7 @@ async fn receive(
             }
             Ok(Some(Ok(frame))) => frame,
         };
-        // The unpacker stops receiving when it finds corruption. Drain the rest of the body, so that the client gets the error
+        // Ignore a send error, which means that the unpacker has found corruption. Keep reading the body, so that the client gets the error
         // response.
         if let Ok(data) = frame.into_data() {
             let _broken = body_chunks.send(data).await;

@@ -5,9 +5,9 @@ use types::entry::Field;
 /// Lines of the form `Record.Field = default | description`; the default is optional.
 const FIELDS: &str = include_str!("../../../../service-mesh/entries/src/manual/fields.txt");
 
-/// The description of a field of the record `holder`, with its default.
+/// Returns the description of a field of the record `holder`.
 ///
-/// The default is part of the text, because generated clients would send a schema's `default` in every request.
+/// The field's default is stated in the text and not as the schema's `default`, which generated clients would send in every request.
 pub(super) fn description(holder: &str, field: &Field) -> String {
     let find = |record: &str| {
         let key = format!("{record}.{} ", field.name);

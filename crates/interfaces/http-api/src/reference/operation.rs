@@ -98,7 +98,8 @@ impl<'a> Operation<'a> {
             Blocking::Hash => names.extend(["hash", "wait"]),
         }
         if self.meta().is_some() {
-            // List the `watch` parameter only for reads that use the route table's generic blocking, because only those can be streamed.
+            // Document the `watch` parameter only for ordinary index-based blocking queries, because only those can be streamed as
+            // server-sent events.
             names.extend(
                 (self.described.blocking.is_none() && self.blocking() == Blocking::Index).then_some("watch"),
             );

@@ -38,7 +38,7 @@ fn map(value: &Value) -> Value {
 /// The schema of a type such as `Node[]?`.
 pub(super) fn of(kind: &str) -> Value {
     if kind.contains(" or ") {
-        // For a union of list types, OpenAPI Generator emits Java that does not compile.
+        // Write a union of lists as a list of a union, because OpenAPI Generator emits Java that does not compile for the former.
         if let Some(items) = kind.split(" or ").map(|one| one.strip_suffix("[]")).collect::<Option<Vec<_>>>()
         {
             return list(&of(&items.join(" or ")));
@@ -57,8 +57,7 @@ pub(super) fn of(kind: &str) -> Value {
     match kind {
         "string" | "boolean" | "number" => json!({ "type": kind }),
         "integer" => json!({ "type": "integer", "format": "int64" }),
-        // OpenAPI Generator maps every format except `int64` to 32 bits. The extension preserves the Go type in oapi-codegen
-        // clients.
+        // Declare `int64`, because OpenAPI Generator maps any other format to 32 bits. `x-go-type` keeps the field unsigned in Go clients.
         "uint64" => json!({ "type": "integer", "format": "int64", "minimum": 0, "x-go-type": "uint64" }),
         "any" => json!({}),
         "flag" => json!({ "type": "boolean", "enum": [true] }),

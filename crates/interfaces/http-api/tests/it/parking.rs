@@ -33,7 +33,8 @@ async fn a_connection_parks_repeatedly_and_each_request_is_accounted_once() {
     let mut c = s.connect().await;
     for index in 5..8 {
         *s.agent.accounted.lock() = Some(Vec::new());
-        // The query has unescaped quotes. hyper would reject them if parking made the server lose track of where a request starts.
+        // Put unescaped quotes in the query string. The server escapes them for hyper, which works only if it still finds the request's
+        // start after parking.
         c.send("GET", &format!("/v1/kv/a?index={index}&x=\"y\""), &[("X-Consul-Token", "t")], b"").await;
         waiting(&s, 1).await;
         s.state.index.send_replace(index + 1);
@@ -50,8 +51,8 @@ async fn a_connection_parks_repeatedly_and_each_request_is_accounted_once() {
 /// The mock clock's fixed date. Hyper uses the system clock, so `Date` shows whether hyper or the server's encoder wrote a response.
 const SERVER_DATE: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
 
-/// Parks and wakes all requests, then resends each. A resent request does not block, so hyper writes its response. Asserts that both
-/// responses match except for `Date`, and returns the responses to the parked requests.
+/// Sends each request twice: as a blocking query that is parked and woken, and again so that it returns at once through hyper. Asserts that
+/// the two responses match except for `Date`, and returns the first ones.
 async fn woken_like_hyper(s: &Running, requests: &[String]) -> Vec<TestResponse> {
     s.state.index.send_replace(5);
     let mut clients = Vec::new();

@@ -1,8 +1,7 @@
-//! Lets HTTP/2 accept request targets that `http::Uri` rejects, as HTTP/1 connections already do.
+//! Lets HTTP/2 accept request paths that `http::Uri` rejects, as HTTP/1 connections already do.
 //!
-//! curl sends `?filter=Node=="a"` unescaped, and `h2` resets such a stream. This reader therefore moves the target into a separate header.
-//! The rewrite would desynchronize HPACK's dynamic table, so every header block is decoded and re-encoded without that table. `h2`
-//! validates the result.
+//! curl sends `?filter=Node=="a"` unescaped, and `h2` resets such a stream. This reader moves the path into a separate header before `h2`
+//! sees it. Every header block is re-encoded without HPACK's dynamic table, which the change would otherwise corrupt.
 
 use crate::heads::HEAD_MAX;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -131,7 +130,7 @@ impl Transcoder {
         let (mut payload, mut encoder, mut target) = (priority.to_vec(), Encoder::new(0), None);
         encoder.set_huffman(false);
         let fields = fields.iter().filter(|field| field.name() != TARGET_HEADER.as_bytes());
-        // Stop one header past the limit. That is enough for the request to be rejected later.
+        // Keep at most one header more than the limit, which is enough for the later check to reject the request.
         for field in fields.take(PSEUDO_HEADERS + HEADERS_MAX + 1) {
             let mut value = field.value();
             if field.name() == b":path"

@@ -13,7 +13,8 @@ use types::{
     record::{CheckServiceNode, ServiceKind},
 };
 
-/// Maximum number of (transparent proxy service, destination) pairs examined for a whole namespace.
+/// Limits the work of finding calls that only a wildcard intention or the default policy implies: the most (source, destination) pairs
+/// examined.
 const IMPLIED_PAIRS_MAX: usize = 2_500;
 
 /// The reason that a call is listed, ordered from strongest to weakest.
@@ -65,8 +66,9 @@ pub(super) struct Verdict {
 }
 
 impl Mesh {
-    /// Builds the call graph. `exposed` lists (ingress gateway, service) pairs. Implied calls from and to the service `focus` are
-    /// listed even if the namespace exceeds `IMPLIED_PAIRS_MAX`.
+    /// Builds the graph of calls between services. `exposed` lists (ingress gateway, service) pairs.
+    ///
+    /// Calls that only a wildcard or the default policy implies are omitted past `IMPLIED_PAIRS_MAX`, except those of the service `focus`.
     pub(super) fn new(
         tenancy: &Tenancy,
         rows: &[CheckServiceNode],
@@ -101,7 +103,7 @@ impl Mesh {
         }
         let (mut wildcards, own): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|entry| entry.tenancy != *tenancy);
-        // Use the last `*/*` entry, which has its sameness groups expanded.
+        // If there are several `*/*` entries, use the last, which is the version with its sameness groups expanded.
         let (wildcard, tenancy) = (wildcards.pop(), tenancy.clone());
         let intentions = own.into_iter().map(|entry| (fold(&entry.name), entry)).collect();
         let destinations = services.values().filter(|s| s.in_mesh()).count();

@@ -21,9 +21,9 @@ struct Ends {
 }
 
 struct Connection {
-    /// The strongest reason among the connection's routes.
+    /// The strongest evidence, among all routes of this connection, that the source calls the destination.
     reason: CallReason,
-    /// `None` if the destination's intentions are outside this namespace, or may be hidden by ACLs.
+    /// Whether intentions allow the connection. `None` if they are in another namespace, or may be hidden by ACLs.
     verdict: Option<Verdict>,
     routes: Vec<(Leaf, CallReason)>,
 }

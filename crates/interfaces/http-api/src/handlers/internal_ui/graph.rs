@@ -139,8 +139,7 @@ impl Graph<'_> {
             json!({ "Name": version, "Instances": members.len(), "Passing": passing })
         });
         let is_gateway = instances.iter().any(|instance| instance.row.service.kind.is_gateway());
-        // Derive the mTLS mode from config entries only, so that the UI never wrongly shows it as strict. The default port's number does
-        // not matter here, so pass 0.
+        // Derive the mTLS mode from config entries only, so that the UI never wrongly shows it as strict. The port argument is a dummy.
         let mode = if view.plaintext_ports(name, Some(0)).is_empty() { "strict" } else { "permissive" };
         json!({
             "Name": self.mesh.name(name).as_str(),

@@ -16,7 +16,7 @@ use types::{
     names::fold,
 };
 
-/// The location of a service. A field is empty if it equals that of the namespace being drawn.
+/// Where a service runs. A field is empty if it is the same as for the namespace that the graph shows.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ServiceLocation {
     namespace: Str,
@@ -48,7 +48,8 @@ impl ServiceLocation {
         *self == Self::default()
     }
 
-    /// Whether the drawn namespace's intentions apply at this location. They also apply in other datacenters, which replicate them.
+    /// Whether the intentions of the graph's namespace apply to a service at this location. Another datacenter has the same ones, by
+    /// replication.
     pub(crate) fn shares_intentions(&self) -> bool {
         Self { datacenter: Str::default(), ..self.clone() }.is_local()
     }
