@@ -1,11 +1,10 @@
 //! Merges a token's rules and makes access decisions.
 //!
-//! A name matches its exact label first, then the longest prefix. If neither exists, the search repeats in the next wider zone (a set of
-//! partitions and namespaces), and ends at the default policy. Rules with the same label are merged beforehand ([`Level::merged`]), so the
-//! order of policies is irrelevant.
+//! A name matches an exact rule first, then the longest prefix rule. If neither exists, the search repeats in the rules for the next wider
+//! set of namespaces and partitions (a *zone*), and ends at the default policy. The order of policies is irrelevant ([`Level::merged`]).
 //!
-//! Labels are case-sensitive, but service names in the catalog are not. A service or intention rule that grants less than `write` therefore
-//! also blocks writes to names that differ only in case, unless an equally or more specific rule matches them.
+//! Rules are case-sensitive, but service names in the catalog are not. So a rule that withholds `write` on a service also withholds it on
+//! names that differ only in case, unless an equally or more specific rule matches those.
 
 use crate::{
     permission::{Level, Permission, Resource},
@@ -63,8 +62,8 @@ pub struct Defaults {
 struct Table {
     single: BTreeMap<Resource, Level>,
     labelled: Labelled,
-    /// Stops a token from bypassing a restrictive rule by changing the case of a service name. Holds lower-cased copies of the service and
-    /// intention rules that grant less than `write` and have upper-case letters in their labels.
+    /// Lower-cased copies of the service and intention rules that grant less than `write`, where their names contain capitals. They stop a
+    /// token from bypassing such a rule by changing the case of a service name.
     folded: Option<Box<Labelled>>,
 }
 
@@ -82,7 +81,7 @@ fn ignores_case(resource: Resource) -> bool {
     matches!(resource, Resource::Service | Resource::Intention)
 }
 
-/// Labelled rules, indexed by resource. They are consulted for each row of a result.
+/// The rules that name what they match, as in `service "web"`, indexed by resource type.
 #[derive(Default, Debug)]
 struct Labelled([Option<Box<Labels>>; Resource::ALL.len()]);
 
@@ -364,7 +363,7 @@ impl Authorizer {
 
     /// Whether `test` holds for at least one namespace of `partition`. `None` searches all partitions.
     fn anywhere(&self, partition: Option<&str>, test: impl Fn(&Tenancy) -> bool) -> bool {
-        // Probe a prefix rule with a name that contains `*`. No real name contains `*`, so no more specific rule can shadow the prefix.
+        // To test a prefix rule, append `*` to the prefix. No real name contains `*`, so no more specific rule can match that name.
         let sample = |label: &Label| match label {
             Label::Exact(name) => name.clone(),
             Label::Prefix(prefix) => Str::from(format!("{prefix}*")),
@@ -381,7 +380,7 @@ impl Authorizer {
     /// Whether `level` is granted on every name in every namespace of a partition, including future namespaces.
     pub(crate) fn allows_in_all_namespaces(&self, resource: Resource, level: Level, partition: &str) -> bool {
         let allows = |tenancy: &Tenancy| self.allows_prefix(resource, level, tenancy, "");
-        // The namespace `"\0"` stands for future namespaces, because only the empty prefix matches it.
+        // Test the name `"\0"` as a stand-in for namespaces that do not exist yet, because only a rule for all namespaces matches it.
         allows(&Tenancy::new(partition, "\0")) && !self.anywhere(Some(partition), |tenancy| !allows(tenancy))
     }
 

@@ -18,7 +18,7 @@ use types::{
 static TOPICS: [Topic; 2] =
     [Topic::EveryConfigKind(EntryKind::ExportedServices), Topic::EveryConfigKind(EntryKind::SamenessGroup)];
 
-/// Returns the state store topics of exports, if they can make more rows of this query visible to the caller.
+/// Returns the topics that a blocking query must also watch because a new export could make more of its rows visible to the caller.
 pub fn topics(caller: &Caller, query: &Query) -> &'static [Topic] {
     if importer(caller, query).is_some() { &TOPICS } else { &[] }
 }
@@ -77,8 +77,7 @@ pub(crate) fn reduce_for_chain(caller: &Caller, entries: &mut Vec<Arc<ConfigEntr
     *entries = entries.iter().map(reduced).collect();
 }
 
-/// Keeps the exports to partitions where the caller may run proxies. Only the sameness groups in `entries` are expanded, because the
-/// discovery chain depends on no others.
+/// Keeps only the exports to partitions in which the caller may run proxies. Sameness groups are looked up in `entries`.
 fn exports_to_proxies(
     caller: &Caller,
     owner: &Tenancy,
@@ -153,7 +152,7 @@ impl<'a> Exports<'a> {
         granted && self.stand_in(node, service)
     }
 
-    /// Whether an instance that serves an exported service is free of `deny` rules for itself and its node. The caller checks the export.
+    /// Whether no `deny` rule applies to this instance or its node. It does not check that the instance's service is exported.
     pub(crate) fn stand_in(self, node: &Node, service: &NodeService) -> bool {
         !self.denies(Resource::Node, &node.tenancy.node_scope(), &node.name)
             && !self.denies(Resource::Service, &service.tenancy, &service.service)

@@ -121,7 +121,7 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
                 need(query, lists_keys)
             }
         }
-        // Wrapping any other query would bypass that query's ACL filtering.
+        // Only servers may use these wrappers around any other kind of query, because that would bypass the inner query's ACL filtering.
         Query::Merged(_) | Query::AllNamespaces { .. } => Need::Server,
         // Clients run change queries only through `crate::changes`, which authorizes the underlying listing.
         Query::Changes(_) => Need::Server,
@@ -286,7 +286,7 @@ pub(crate) fn keep(
                 false
             }
         }
-        // Return an empty chain instead of a denial, so that one unexported upstream does not break a proxy's other upstreams.
+        // Return an empty discovery chain instead of an error, so that one unreadable upstream does not break a proxy's other upstreams.
         QueryResult::Chain(parts) => {
             let hidden = matches!(query, Query::Chain { tenancy, service }
                 if !sees_name(caller, exports, tenancy, &PeerName::default(), service));
@@ -343,7 +343,7 @@ pub(crate) fn keep(
             let seen = |q: &Arc<PreparedQuery>| {
                 (by_id && q.name.is_empty() && !q.is_template()) || sees_query(caller, q)
             };
-            // Hiding an unnamed, non-template query does not set the "filtered by ACLs" flag, because few tokens may list such queries.
+            // Do not report the result as filtered by ACLs for hiding an unnamed prepared query, because almost no token may list those.
             let dropped = rows.iter().any(|q| !seen(q) && (!q.name.is_empty() || q.is_template()));
             rows.retain(seen);
             if by_id && dropped {
@@ -543,7 +543,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
 fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Refused> {
     let mut store = Cow::Borrowed(store);
     for (at, command) in commands.iter().enumerate() {
-        // Require global `acl:write`, since in a batch these would bypass the leader's validation, tenancy and bootstrap checks.
+        // ACL and namespace writes inside a batch skip the leader's usual validation, so they require global `acl:write`.
         if matches!(command, Command::Acl(_) | Command::NamespaceSet(_)) {
             caller.require(&scope::permission(Level::Write, &Tenancy::default()))?;
         }
@@ -551,8 +551,8 @@ fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Ref
         if at + 1 == commands.len() {
             break;
         }
-        // Deny any command after a transaction. The transaction may fail, so the catalog to authorize against is unknown. No agent sends
-        // such a batch.
+        // Deny a batch that continues after a transaction. The transaction may fail, so the state against which to authorize the next
+        // command is unknown.
         if matches!(command, Command::Txn { .. }) {
             return Err(denied().into());
         }

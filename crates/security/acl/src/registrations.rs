@@ -18,8 +18,8 @@ use types::{
 
 const LOCAL: &PeerName = &PeerName(None);
 
-/// Sets `skip_node_update` if the caller may not write the node and the registration only repeats the node's stored values. Without the
-/// flag, the registration could still change the node, by erasing omitted fields or undoing a concurrent update.
+/// Sets `skip_node_update` on a registration that repeats a node's stored values, if the caller may not write that node. Otherwise the
+/// registration could still erase omitted fields or undo a concurrent update.
 pub fn preserve_nodes(store: &Store, caller: &Caller, command: &mut Command) {
     if let Command::Batch(commands) = command {
         commands.iter_mut().for_each(|command| preserve_nodes(store, caller, command));
@@ -59,7 +59,8 @@ fn write_imports(caller: &Caller, tenancy: &Tenancy, peer: &PeerName) -> Checked
     caller.require(&Permission { tenancy, ..Permission::of(Resource::Peering, Level::Write) })
 }
 
-/// Authorizes writing a node row. Also authorizes and returns the node that already has `id`, which the write may rename or remove.
+/// Authorizes writing a node. If another node already has `id`, the write may rename or remove it, so that node is authorized too, and
+/// returned.
 fn replace_node<'s>(
     store: &'s Store,
     caller: &Caller,
@@ -182,7 +183,8 @@ fn write_check(
     let stored = store.service_on(tenancy, peer, node, &check.service_id);
     match registered.or(stored.map(|s| &**s)) {
         Some(service) => write_service(caller, tenancy, &service.service),
-        // The service does not exist, so the catalog will reject the check. Authorize by node, as the service name is untrusted.
+        // The check's service does not exist, so the write will fail anyway. Require `node:write`, because the request's service name
+        // cannot be trusted.
         None => write_node(caller, tenancy, node),
     }
 }

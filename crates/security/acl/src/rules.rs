@@ -343,8 +343,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reports a block that reaches outside the policy's partition. Its rules are kept, because they can still restrict a token in
-    /// other partitions ([`crate::Authorizer::in_partition`]).
+    /// Reports a `partition` block that matches partitions other than the policy's own. Its rules are kept, because they can still
+    /// restrict a token there ([`crate::Authorizer::in_partition`]).
     fn check_partition(&mut self, line: u32, label: &Label) {
         let own = self.tenancy.partition();
         if own == "default" {

@@ -68,8 +68,8 @@ pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Check
             let found = token(&set.token.accessor);
             let missing = found.is_none();
             stored(found)?;
-            // Reject an update of a missing token now. Clients choose accessor IDs, so by apply time this ID could belong to a token in a
-            // namespace that the caller may not write.
+            // Reject an update of a missing token before proposing it. Otherwise a token with this accessor ID could be created meanwhile
+            // in a namespace that the caller may not write, and be overwritten.
             if missing && set.purpose == TokenPurpose::Update {
                 let text = format!("Cannot find token {:?}", set.token.accessor.as_str());
                 return Err(RequestError::Refused(Str::from(text)));
@@ -245,7 +245,8 @@ pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), T
     Err(TxnAnswer { results: Vec::new(), errors })
 }
 
-/// Returns the catalog write to simulate when authorizing later operations. It drops the CAS condition, which may hold at apply time.
+/// Returns the write that a transaction operation would make if its check-and-set succeeded. Later operations are authorized against the
+/// result of that write.
 fn unconditional(op: &TxnOp) -> Option<Command> {
     if matches!(op, TxnOp::Kv { .. }) {
         return None;

@@ -46,7 +46,7 @@ impl Mappings {
             map.retain(|claim, _| find(claims, claim).is_some());
         }
         let mut attributes = present.identity(claims)?;
-        // Also drop the `value` and `list` attributes. They enumerate the claims that are present, and so would be incomplete too.
+        // Also drop the `value` and `list` attributes, which list the names of all claims and so cannot be trusted to be complete.
         attributes.lists.retain(|name, _| name.starts_with("list."));
         Ok(attributes)
     }

@@ -413,7 +413,8 @@ async fn token_tenancy(
         }
     };
     let tenancy = Tenancy::new(method.tenancy.partition(), &namespace);
-    // Only a method in the default namespace may create tokens in other namespaces. Earlier releases did not enforce this on write.
+    // Only an auth method in the default namespace may create tokens in other namespaces. Check that here, because earlier releases stored
+    // methods without this check.
     if tenancy != method.tenancy && method.tenancy.namespace() != "default" {
         return Err(refused(format!(
             "auth method {:?} of namespace {:?} cannot create tokens in namespace {namespace:?}",

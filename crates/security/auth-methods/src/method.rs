@@ -109,7 +109,7 @@ pub(crate) fn check(method: &AuthMethod, stored: Option<&AuthMethod>, primary: b
         return Err("the Type field of an Auth Method is immutable".to_owned());
     }
     if !matches!(method.kind.as_str(), "jwt" | "oidc" | "kubernetes" | "aws-iam") {
-        // Clients match this exact text, so do not add `oidc`, although that type is valid too.
+        // Clients match this exact error text, so it does not list `oidc`, although that type is valid too.
         return bad("Type should be one of: [aws-iam jwt kubernetes]");
     }
     if (1..TTL_MIN_NS).contains(&method.max_token_ttl_ns) {

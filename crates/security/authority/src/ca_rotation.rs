@@ -144,8 +144,8 @@ async fn sync_once(
     reconcile(authority, primary).await.inspect_err(|_error| roots.failed())
 }
 
-/// Reconciles the local CA with the primary's roots. It runs without the `changing` lock, so that an unresponsive Vault cannot block an
-/// operator's configuration change.
+/// Updates this datacenter's CA to match the primary's roots. It does not hold the `changing` lock, so that an unresponsive Vault cannot
+/// block an operator's configuration change.
 async fn reconcile(authority: &CertificateAuthority, primary: CaRoots) -> Result<(), RequestError> {
     let config = &authority.config;
     let stored = authority.stored().await?;

@@ -86,7 +86,8 @@ pub struct CertificateAuthority {
     pub(crate) vault: Connections,
     /// Set when `CaRotation` starts.
     pub(crate) primary: OnceLock<Primary>,
-    /// The cluster ID to use if this server creates the first CA. Retries reuse it, because a root already created in Vault embeds it.
+    /// The cluster ID to use if this server creates the first CA. It stays the same across retries, because an earlier attempt may have
+    /// created a root in Vault that contains it.
     pub(crate) new_cluster_id: Str,
 }
 
@@ -252,7 +253,8 @@ impl CertificateAuthority {
                     refused(format!("cannot sign the certificate: {reason}"))
                 },
             )?;
-            // Vault chose the serial number. Allocate a local one anyway, to give the leaf a new index for blocking queries.
+            // Vault chose the serial number. Allocate a local one anyway, because that Raft write gives the leaf a new index for blocking
+            // queries.
             (leaf, self.serial().await?.0)
         } else {
             let (index, serial) = self.serial().await?;

@@ -150,7 +150,7 @@ impl CertificateAuthority {
         let request = old.cross_signing_request(&new.root_cert, serial, now).map_err(refused)?;
         let settings = VaultSettings::of(&stored.config, &stored.state).map_err(refused)?;
         let mut signed = self.vault.open(&settings).root()?.sign_self_issued(&request).await;
-        // Cross-signing needs Vault's `sudo` capability. If the stored login failed, retry with the new configuration's login.
+        // Cross-signing needs Vault's `sudo` capability. If it failed with the old configuration's credentials, retry with the new ones.
         if let Some(next) = &wanted.vault
             && signed.is_err()
             && next.server.address == settings.server.address

@@ -230,7 +230,7 @@ impl Leaves {
         let fresh = async {
             let roots = self.roots(token).await?;
             let Some(active) = roots.roots.iter().find(|r| r.active) else {
-                // The CA has no root. Send a CSR anyway, because the leader's error gives the cause, such as a sealed Vault.
+                // The CA has no root yet. Send a CSR anyway to learn why from the leader's error, for example that Vault is sealed.
                 let reason = match self.issue(entry, "uninitialized.consul", token).await {
                     Err(RequestError::Refused(reason)) => reason,
                     _ => "the certificate authority is not initialized yet, try again later".into(),

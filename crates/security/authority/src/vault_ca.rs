@@ -1,7 +1,7 @@
 //! The Vault CA provider.
 //!
-//! The replicated state names the intermediate that signs, so Vault's default issuer is not used. A CA change first adds objects to Vault,
-//! then takes effect in a single Raft write. If it fails or leadership is lost before that write, the CA keeps working as before.
+//! The Raft state records which intermediate signs leaves; Vault's default issuer is not used. A CA change first adds objects to Vault, and
+//! then takes effect in a single Raft write. If anything fails before that write, the CA keeps working as before.
 
 use crate::ca_server::refused;
 use connect_ca::{CaCert, Csr, Identity, KeyKind, Leaf, SpiffeId, VaultMount, VaultSettings};
@@ -16,11 +16,11 @@ use vault::{Client, Error, Issuer, NewCa, Pki, TIMEOUT, is_host_name};
 const CONNECTIONS_MAX: usize = 4;
 /// Maximum TTL of a new intermediate mount: the longest valid `LeafCertTTL`.
 const MOUNT_TTL: Duration = Duration::from_secs(8760 * 3600);
-/// A margin for Vault's clock running ahead, in seconds. It keeps a certificate from outliving its issuer.
+/// Seconds subtracted from a requested TTL, so that a certificate does not outlive its issuer if Vault's clock runs ahead.
 pub(crate) const SKEW_S: i64 = 60;
 
-/// An LRU cache of Vault connections. It lets a stored configuration reuse the login that validated it, because an AppRole secret ID may be
-/// single-use.
+/// An LRU cache of Vault connections. It lets the CA keep using the login from a configuration's validation, because an AppRole secret ID
+/// may be single-use.
 pub(crate) struct Connections {
     host_cas: HostAuthorities,
     recent: Mutex<VecDeque<Arc<Connection>>>,
@@ -160,7 +160,8 @@ impl VaultCa<'_> {
         found
     }
 
-    /// Returns the intermediate's Vault issuer ID, if it can sign. Also creates our PKI role for leaves, which Consul's mounts lack.
+    /// Returns the intermediate's issuer ID in Vault, if it can sign. Also creates the PKI role for leaves, which a mount set up by Consul
+    /// lacks.
     async fn issuer_id(&self, intermediate: &CaCert) -> Result<Option<String>, Error> {
         let (pki, pem) = (self.intermediate(), intermediate.pem());
         let mut known = self.connection.issuer.lock().await;
@@ -199,8 +200,8 @@ impl VaultCa<'_> {
         let signed = timeout(TIMEOUT, signed).await.unwrap_or(Err(Error::Timeout(TIMEOUT.as_secs())));
         match &signed {
             Err(error @ Error::Timeout(_)) => *self.connection.outage.lock() = Some(error.clone()),
-            // Invalidate the cached issuer, because it or the role may have changed in Vault. If the lock is held, a lookup is
-            // already running.
+            // Forget the cached Vault issuer, because it or its role may have changed. Skip that if the lock is held, since a lookup is
+            // then in progress.
             Err(Error::Status { .. } | Error::Malformed(_)) => {
                 if let Ok(mut known) = self.connection.issuer.try_lock() {
                     *known = None;

@@ -104,10 +104,9 @@ impl CaCert {
         self.check_path_length(levels)
     }
 
-    /// Builds the certificate for Vault to cross-sign: a short-lived, self-issued stand-in with the name and key of `root_pem`.
+    /// Builds the certificate that Vault is asked to cross-sign: a short-lived, self-issued copy of `root_pem`'s name and key.
     ///
-    /// Vault cross-signs only self-issued certificates, and preserves their validity period. The root itself cannot be used, because it is
-    /// valid for years and may have been issued by an external CA.
+    /// The root itself will not do: Vault cross-signs only self-issued certificates, and would keep the root's validity of several years.
     ///
     /// # Errors
     /// [`CaError`] when `root_pem` is not a certificate with a supported key.

@@ -30,7 +30,7 @@ pub(crate) const KEYS: [&str; 10] = [
     "RootCert",
 ];
 const PRIVATE_KEY: &str = "PrivateKey";
-/// The setting that determines the trust domain. It is omitted from the visible configuration.
+/// The CA setting that holds the cluster ID, from which the trust domain is derived. API responses omit it from the configuration.
 const CLUSTER_ID: &str = "clusterid";
 
 /// Returns the built-in provider's defaults merged with `overrides`, whose keys may use the API or file spelling.

@@ -172,8 +172,9 @@ impl VaultSettings {
     }
 }
 
-/// Converts a Vault CA from a Consul snapshot, where `config` includes the credential, to the stored form. Unsupported settings are kept,
-/// so that the roots survive until an operator fixes the configuration. [`VaultSettings::of`] reports such settings as errors.
+/// Converts the Vault CA configuration in a Consul snapshot to the stored form, which keeps the credential separately.
+///
+/// Unsupported settings do not fail the import, so that the roots survive. [`VaultSettings::of`] reports them as errors later.
 pub fn import_vault(cluster_id: &str, config: &Opaque, roots: &[CaRoot]) -> (CaConfig, CaProviderState) {
     let Split { public, secret, .. } = Split::of(canonical(object(config.to_json()).unwrap_or_default()));
     let signing = roots.iter().find(|root| root.active).and_then(|root| {
@@ -255,7 +256,7 @@ impl Split {
             match shown.iter().find(|name| plain(name) == plain(&key)) {
                 Some(name) => drop(params.insert((*name).to_owned(), value)),
                 None if plain(&key) == plain(hidden) => found = secret(hidden, Some(&value)),
-                // Accept this setting only as `false`, because the secret ID file is never removed.
+                // Accept this setting only if it is `false`, because Praetor never removes the secret ID file.
                 None if key == "remove_secret_id_file_after_reading" && value == false => {
                     drop(params.insert(key, value));
                 }

@@ -77,7 +77,7 @@ impl fmt::Display for Algorithm {
 enum Material {
     Common(DecodingKey),
     P521(p521::ecdsa::VerifyingKey),
-    /// A key of a supported type but an unacceptable size. It verifies nothing. It is not an error, so the method's other keys still work.
+    /// A key of a supported type but an unacceptable size. It verifies no signature, but does not invalidate the other keys in its set.
     Unusable,
 }
 

@@ -39,8 +39,9 @@ impl Refused {
     }
 }
 
-/// The traffic type of a tunnel between servers through mesh gateways. The servers negotiate it with ALPN (RFC 7301), while gateways route
-/// only by SNI. The protocol names are specific to Praetor, so an incompatible implementation fails in the handshake.
+/// The kind of traffic in a tunnel between servers through mesh gateways. The two servers negotiate it with ALPN (RFC 7301).
+///
+/// The protocol names are specific to Praetor, so a tunnel to a Consul server fails in the handshake.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Lane {
     /// RPCs, as on any connection to the server port.

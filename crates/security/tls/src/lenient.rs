@@ -1,8 +1,7 @@
-//! Verifies two kinds of certificate that Go accepts but webpki rejects: X.509 v1 certificates (`openssl x509 -req` without extensions) and
-//! CA certificates used as leaves (`openssl req -x509`).
+//! Verifies two kinds of certificate that Go accepts but webpki rejects: X.509 v1 certificates (`openssl x509 -req` without extensions),
+//! and CA certificates used as leaves (`openssl req -x509`).
 //!
-//! Such a certificate is accepted only if a trusted CA signed it directly, or if it is itself a trusted CA. Either way, the peer holds a
-//! CA's key or a certificate that the CA issued.
+//! Such a certificate is accepted only if a trusted CA signed it directly, or if it is itself a trusted CA.
 
 use rustls::{CertificateError, Error, RootCertStore, SignatureScheme, crypto::WebPkiSupportedAlgorithms};
 use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime};

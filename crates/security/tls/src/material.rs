@@ -91,8 +91,8 @@ struct Loaded {
 }
 
 impl Loaded {
-    /// Loads the `tls` section of an API listener, which trusts only its configured CAs. With `auto_cert`, the listener falls back to the
-    /// `auto_encrypt` certificate.
+    /// Loads the `tls` section of an API listener, which trusts only its configured CAs. With `auto_cert`, a listener without a configured
+    /// certificate uses the one from `auto_encrypt`.
     fn read(part: &Part, learned: &Learned, learns: bool, auto_cert: bool) -> Result<Self, LoadError> {
         let own = learned.own.clone().filter(|_| auto_cert);
         Self::read_with(part, &Learned { own, ..Learned::default() }, learns)

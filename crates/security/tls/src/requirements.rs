@@ -49,7 +49,7 @@ impl Settings {
         Ok(())
     }
 
-    /// As [`crate::Tls::can_tunnel`], before the files are loaded.
+    /// Checks that the settings name the CA and certificate that [`crate::Tls::can_tunnel`] requires, without loading the files.
     ///
     /// # Errors
     /// The settings that are missing.

@@ -299,7 +299,7 @@ fn a_batch_cannot_bootstrap_acls() {
     assert!(submit(&populated(), &caller(""), Command::Batch(vec![bootstrap])).is_none());
 }
 
-/// A nested batch or a transaction that removes `db` may fail on apply. It must not let a later command reuse `db`'s service ID.
+/// A nested batch or a transaction that removes `db` may fail when applied, so a later command must not be authorized as if `db` were gone.
 #[test]
 fn a_nested_batch_or_a_transaction_grants_nothing_to_later_commands() {
     let caller = caller("node \"a\" { policy = \"write\" }\nservice \"api\" { policy = \"write\" }");

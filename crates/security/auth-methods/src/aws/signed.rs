@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use url::{Host, Url};
 
-/// The header that binds a signed request to this cluster, so that it cannot be replayed elsewhere.
+/// The signed header that names this cluster, so that the login cannot be replayed against another cluster.
 pub(super) const SERVER_ID: &str = "X-Consul-IAM-ServerID";
 /// Prefix of the headers that embed the `GetUser` or `GetRole` request.
 pub(super) const ENTITY: &str = "X-Consul-IAM-GetEntity-";

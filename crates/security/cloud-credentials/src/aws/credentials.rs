@@ -124,7 +124,7 @@ impl Chain<'_> {
     async fn profile(&self, name: &str, depth: usize) -> Result<Option<Keys>, AwsError> {
         let profile = self.profiles.profile(name).ok_or_else(|| AwsError::UnknownProfile(name.to_owned()))?;
         let key_id = profile.get("aws_access_key_id");
-        // Static keys end a role chain, so that a profile can name itself as its `source_profile`.
+        // In a `source_profile`, static keys take precedence over a role. That lets a profile name itself as its `source_profile`.
         let keys = if let Some(role) = profile.get("role_arn").filter(|_| depth == 0 || key_id.is_none()) {
             self.role(profile, role, depth).await?
         } else if let Some(id) = key_id {
