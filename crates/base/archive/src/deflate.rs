@@ -6,7 +6,7 @@ use std::io;
 /// The smallest block whose compressibility is estimated by sampling.
 const SAMPLED_BYTES_MIN: usize = 16 << 10;
 const SAMPLE_BYTES: usize = 128;
-/// Distance between samples. This and [`INDEX_STRIDE`] are prime, so they do not align with records of a fixed size.
+/// Distance between samples. Both this stride and [`INDEX_STRIDE`] are prime, so that they do not align with fixed-size records.
 const SAMPLE_STRIDE: usize = 4093;
 /// Distance between the positions that are indexed as match candidates for the samples.
 const INDEX_STRIDE: usize = 31;
@@ -48,7 +48,7 @@ fn store(block: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Estimates compressibility from a 3 % sample. Returns false for encrypted or compressed values, unless they repeat.
+/// Estimates from a 3 % sample whether `block` is worth compressing. Encrypted or already compressed data is not, unless it repeats.
 pub(crate) fn is_compressible(block: &[u8]) -> bool {
     block.len() < SAMPLED_BYTES_MIN || huffman_gain(block) > GAIN_MIN || match_gain(block) > GAIN_MIN
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// An error writing or reading an archive. A failed read has modified only the caller's sink.
+/// An error writing or reading an archive. A failed read may already have written part of the state to the caller's writer.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     /// Reading the input or writing the output failed. The operation may be retried.

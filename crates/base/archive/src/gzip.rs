@@ -93,8 +93,8 @@ impl<W: Write> Write for GzipWriter<W> {
     }
 }
 
-/// Decompresses a series of members (RFC 1952, 2.2). The end is reported only after all checksums and sizes were verified.
-/// Like `gzip`, it ignores trailing bytes that do not begin a member, such as padding.
+/// Decompresses a series of gzip members (RFC 1952, 2.2). It reports EOF only after verifying all checksums and sizes. Like `gzip`, it
+/// ignores trailing bytes that do not begin a member, such as padding.
 pub(crate) struct GzipReader<R> {
     input: R,
     inflate: Inflate,

@@ -151,7 +151,7 @@ impl<R: Read> Read for Checksummed<R> {
     }
 }
 
-/// Lets `consume` read a file. Returns the file's checksum with the result.
+/// Passes `file` to `consume`, and returns the SHA-256 checksum of the whole file together with the result of `consume`.
 fn checksummed<T>(
     file: impl Read,
     consume: impl FnOnce(&mut dyn BufRead) -> io::Result<T>,

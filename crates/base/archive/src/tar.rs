@@ -1,7 +1,8 @@
-//! Streaming tar of regular files. The `tar` crate encodes and decodes the headers.
+//! A streaming tar reader and writer for regular files. The `tar` crate only encodes and decodes the headers.
 //!
-//! Stepping from one entry to the next is done here. `tar::Builder` needs a seekable output to accept data in pieces.
-//! `tar::Archive` treats a missing end marker as a clean end and distinguishes truncation from corruption only in its error text.
+//! `tar::Builder` is not used, because it needs a seekable output to accept data in pieces. `tar::Archive` is not used, because it accepts
+//! a missing end marker and distinguishes truncation from corruption only in its error text.
+//!
 //! Long-name and PAX records are rejected unread, so memory use does not depend on the input.
 
 use crate::ArchiveError;
@@ -102,7 +103,7 @@ fn header(name: &str, size: u64, mtime: u64) -> Header {
     header.set_size(size);
     header.set_mtime(mtime);
     header.set_cksum();
-    // Our released archives have a checksum of six digits, NUL and a space; the `tar` crate writes seven digits and NUL.
+    // Format the checksum as earlier releases did: six digits, NUL and a space. The `tar` crate writes seven digits and NUL.
     let checksum = &mut header.as_old_mut().cksum;
     checksum[0] = b' ';
     checksum.rotate_left(1);

@@ -27,7 +27,7 @@ pub struct Queue {
     busy_since: Arc<Mutex<Option<Instant>>>,
 }
 
-/// A guard for exclusive access to the files. Access is released once the guard is dropped and its job has ended.
+/// A guard for exclusive access to a queue's files. Access lasts until the guard is dropped and any job that it started has ended.
 #[derive(Debug)]
 pub struct Turn {
     guard: Arc<OwnedMutexGuard<()>>,
@@ -40,7 +40,7 @@ enum Outcome {
     Abandoned,
 }
 
-/// A job's handle to its waiting caller. The default value never times out.
+/// Lets a job check whether its caller is still waiting for the result. A default `Waiter` never times out.
 #[derive(Clone, Default, Debug)]
 pub struct Waiter(Arc<OnceLock<Outcome>>);
 
@@ -62,7 +62,7 @@ impl Waiter {
     }
 }
 
-/// Marks the job as abandoned when its caller is dropped.
+/// A drop guard that marks a job as abandoned when the future that waits for the job is dropped.
 struct AbandonOnDrop(Waiter);
 
 impl Drop for AbandonOnDrop {

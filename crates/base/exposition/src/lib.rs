@@ -57,7 +57,7 @@ impl<'a> Family<'a> {
         self.line("", Some(labels), &value);
     }
 
-    /// Writes a histogram. `counts` is not cumulative, and counts beyond `bounds` belong to the bucket `+Inf`.
+    /// Writes a histogram from non-cumulative bucket `counts`. Counts without a matching entry in `bounds` go into the `+Inf` bucket.
     pub fn histogram(
         &mut self,
         labels: Option<&Labels>,

@@ -33,7 +33,7 @@ pub fn response(status: StatusCode, content_type: &'static str, body: impl Into<
     response
 }
 
-/// Serves connections until `is_done` returns true. It is called whenever a connection closes.
+/// Serves connections until `is_done` returns true. `is_done` is checked whenever a connection closes.
 pub async fn serve_until(
     listener: &TcpListener,
     handler: impl Fn(Request) -> Response,

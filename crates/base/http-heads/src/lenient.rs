@@ -8,13 +8,13 @@ use std::borrow::Cow;
 const TARGET_MAX: usize = u16::MAX as usize - 1;
 /// Number of headers that hyper parses without allocating.
 const HEADERS_PLAIN: usize = 100;
-/// Number of headers that hyper still sees when a large head is stripped, in addition to connection-level headers.
+/// Number of headers that are passed to hyper when a large request head is rewritten. Connection-level headers do not count.
 const HEADERS_KEPT: usize = 50;
 /// Maximum number of headers in a request.
 pub const HEADERS_MAX: usize = 10_000;
 /// Largest request head that is passed to hyper without being rewritten.
 const BYTES_PLAIN: usize = 256 << 10;
-/// Longest header that hyper still sees when a large head is stripped, in bytes. Connection-level headers are always kept.
+/// Longest header, in bytes, that is passed to hyper when a large request head is rewritten. Connection-level headers are exempt.
 const KEPT_HEADER_BYTES_MAX: usize = 4096;
 
 /// Classification of the input where a request head is expected.
@@ -35,7 +35,7 @@ pub struct Odd {
     pub tls: bool,
     /// Whether the request head exceeded a limit, so that hyper received a placeholder. See [`crate::Line::report_oversized`].
     pub is_oversized: bool,
-    /// A folded header mentions `Content-Length` or `Transfer-Encoding`, so another server may have framed the request differently.
+    /// Whether a folded header mentions `Content-Length` or `Transfer-Encoding`. If so, a proxy may disagree about where the body ends.
     pub has_folded_framing: bool,
     /// The original request target, if it was replaced with `/`.
     pub(crate) target: Option<Vec<u8>>,
@@ -226,7 +226,7 @@ mod tests {
             (&long, HeadKind::Odd { length: long.len() }),
         ] {
             assert_eq!(classify(head.as_bytes(), 0), seen, "{:.40}", head);
-            // No prefix of a head may be classified as a complete head.
+            // Resuming after an incomplete prefix must give the same result as classifying the whole head at once.
             for cut in 1..head.len().min(60) {
                 let begun = classify(&head.as_bytes()[..cut], 0);
                 if begun == HeadKind::Part {

@@ -1,9 +1,12 @@
-//! Lets hyper read requests that it has no option to accept: with plain quotes in a query, a target of 70,000 bytes, folded headers,
-//! 150 headers, or more than 16 KiB of chunk extensions. hyper still parses each request, and decides where it ends.
+//! Lets hyper accept requests that it would reject under any configuration. Examples are unescaped quotes in a query, a target of 70,000
+//! bytes, folded headers, 150 headers, and more than 16 KiB of chunk extensions. hyper still parses each request, and decides where it
+//! ends.
 //!
-//! [`Heads`] wraps the connection that hyper reads. Most request heads pass through unchanged. The others are reduced, and [`Line`]
-//! holds the removed parts until hyper yields the request. Input after a head is withheld until hyper reports the body length, so the
-//! start of the next head is known even with pipelining. After input that is not a request, everything passes through unchanged.
+//! [`Heads`] wraps the connection that hyper reads. Most request heads pass through unchanged. From the others it removes the parts that
+//! hyper would reject, and [`Line`] holds those parts until hyper yields the request.
+//!
+//! Input after a head is withheld until hyper reports the body length, so the start of the next head is known even with pipelining. After
+//! input that is not a request, everything passes through unchanged.
 
 mod chunks;
 mod lenient;
@@ -119,7 +122,8 @@ impl Line {
         state.odd.take()
     }
 
-    /// Makes an oversized head surface as a final request with [`Odd::is_oversized`] set. hyper's own error response has no body.
+    /// Makes an oversized head reach the handler as the connection's last request, with [`Odd::is_oversized`] set. The handler can then
+    /// explain the error, whereas hyper's own error response has no body.
     pub fn report_oversized(&self) {
         self.0.lock().reports_oversized = true;
     }

@@ -54,7 +54,7 @@ fn lookup(class: &str) -> Option<ClassUnicode> {
     }
 }
 
-/// Whether `c` is a letter, ASCII digit or `_`. Unlike `char::is_alphabetic`, RE2 rejects `Ⓐ` and letters newer than its tables.
+/// Whether `c` is a letter, ASCII digit or `_`. `char::is_alphabetic` would also accept `Ⓐ` and letters newer than RE2's Unicode tables.
 pub(crate) fn allowed_in_group_name(c: char) -> bool {
     static LETTERS: LazyLock<Option<ClassUnicode>> = LazyLock::new(|| lookup(r"[\pL&&\p{age=15.0}]"));
     if c.is_ascii() {
@@ -173,7 +173,7 @@ fn escape(text: &str) -> Option<(u32, &str)> {
 fn posix(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<Option<ClassUnicode>, Error> {
     let Some(inner) = rest.strip_prefix("[:") else { return Ok(None) };
     let Some((name, after)) = inner.split_once(":]") else {
-        // The search scanned the whole remaining input. Charge the budget for the scan, because repeated scans would be quadratic.
+        // Charge the budget for the failed search for `:]`, which scanned all remaining input. Repeated scans would take quadratic time.
         budget.spend(inner.len() as u64 / 64)?;
         return Ok(None);
     };

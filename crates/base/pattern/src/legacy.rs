@@ -1,6 +1,7 @@
-//! The dialect of Rust's `regex` crate, which releases with formats 1 and 2 used for filters and query templates.
+//! The legacy regex dialect, which is that of Rust's `regex` crate. Releases at format versions 1 and 2 used it for filters and query
+//! templates.
 //!
-//! Expressions stored by those releases must keep working, and their log entries must be accepted or rejected exactly as before.
+//! Expressions stored by those releases must keep working, and their Raft log entries must be accepted or rejected exactly as before.
 
 use crate::{Budget, Error, Regex, class, with_stack_for};
 use regex_automata::meta;

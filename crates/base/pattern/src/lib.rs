@@ -20,7 +20,7 @@ pub const SIZE_MAX: u64 = 100_000;
 pub const REPEAT_MAX: u32 = 1000;
 /// Deepest nesting of groups and repetitions in a regular expression.
 pub const NESTING_MAX: usize = 100;
-/// Largest product of size and capture groups in a query template's regular expression.
+/// Limit on a query template's regular expression: its size multiplied by its number of capture groups.
 pub const CAPTURE_SIZE_MAX: u64 = 1_000_000;
 
 /// Why an expression was refused.
@@ -53,7 +53,7 @@ impl Budget {
         Self(size)
     }
 
-    /// Runs `work` with at most [`SIZE_MAX`] of this budget, and deducts what it spent.
+    /// Runs `work` with a sub-budget of at most [`SIZE_MAX`], and deducts the amount spent from this budget.
     pub fn lend<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let mut part = Self(self.0.min(SIZE_MAX));
         self.0 -= part.0;
@@ -142,7 +142,7 @@ impl Regex {
     }
 
     fn build(hir: &Hir, size: u64, captures: WhichCaptures) -> Result<Self, Error> {
-        // The lazy DFA's cache grows during matching. Scaling the cache with the expression's size makes the budget bound this memory too.
+        // Scale the lazy DFA's cache with the expression's size, so that the size budget also bounds the memory used during matching.
         let cache = (size * 256).clamp(32 << 10, 4 << 20) as usize;
         let config = meta::Config::new().which_captures(captures).hybrid_cache_capacity(cache);
         with_stack_for(depth(hir), || {
@@ -192,8 +192,8 @@ fn depth(hir: &Hir) -> usize {
     1 + hir.kind().subs().iter().map(depth).max().unwrap_or(0)
 }
 
-/// Runs the regex compiler, on a temporary stack if the thread's stack is too small. Each nesting level takes up to 14 KiB of stack in an
-/// unoptimised build. A lower nesting limit would break expressions that earlier releases stored.
+/// Runs `compile`, on a temporary stack if the thread's stack is too small for `depth` nesting levels. Each level takes up to 14 KiB in an
+/// unoptimised build. Lowering the nesting limit instead would break expressions that earlier releases stored.
 fn with_stack_for<T>(depth: usize, compile: impl FnOnce() -> T) -> T {
     let bytes = (512 + 32 * depth) << 10;
     stacker::maybe_grow(bytes, bytes, compile)

@@ -19,8 +19,8 @@ use tokio::process::Command;
 /// Options for spawning a child process as a [`Group`].
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Options {
-    /// The child may read from our terminal. On Unix, a child with a terminal must share our process group, so we can signal only the child
-    /// and not its descendants.
+    /// Whether the child may read from our terminal. On Unix, such a child must share our process group, so its descendants cannot be
+    /// signalled.
     pub reads_terminal: bool,
     /// The child must not outlive this process, even if this process is killed.
     pub is_guarded: bool,
@@ -95,7 +95,7 @@ pub fn open_browser(url: &str) -> io::Result<()> {
         .map(drop)
 }
 
-/// Disables transparent huge pages. Where Linux enables them by default, touching one byte of a page would cost 2 MiB.
+/// Disables transparent huge pages. Where Linux enables them by default, touching a single byte can add 2 MiB of resident memory.
 pub fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     let _unsupported = rustix::thread::disable_transparent_huge_pages(true);

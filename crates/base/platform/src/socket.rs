@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Whether the system spreads datagrams over the sockets that share a port.
 pub const BALANCES_UDP: bool = cfg!(target_os = "linux");
 
-/// Configures a TCP socket before binding, so that closed connections do not block the port and no other program can take it over.
+/// Prepares a TCP socket for binding. It can then bind a port with connections in `TIME_WAIT`, and no other program can take the port over.
 pub fn prepare_listener(socket: &Socket) -> io::Result<()> {
     cfg_select! {
         unix => { socket.set_reuse_address(true) }
@@ -27,8 +27,8 @@ pub fn prepare_listener(socket: &Socket) -> io::Result<()> {
     }
 }
 
-/// Configures a UDP socket before binding. Sockets that are all `shared` may use one port, and the system [balances](BALANCES_UDP)
-/// them.
+/// Prepares a UDP socket for binding. With `shared`, several sockets may bind the same port if the system [balances](BALANCES_UDP)
+/// datagrams among them.
 pub fn prepare_datagram(socket: &Socket, shared: bool) -> io::Result<()> {
     if shared && BALANCES_UDP {
         #[cfg(unix)]

@@ -9,7 +9,7 @@ mod backoff;
 pub use backoff::Backoff;
 use std::time::Duration;
 
-/// A query that returns unchanged faster than this is assumed not to have blocked.
+/// A query that returns an unchanged result in less than this time is assumed not to have blocked.
 const BLOCKED_MIN: Duration = Duration::from_secs(5);
 /// Number of queries allowed in a burst before `Pace::gap` applies.
 const BURST: u32 = 5;
@@ -30,7 +30,7 @@ pub struct Pace {
 /// The outcome of one response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Step {
-    /// The result may differ from the previous one. `false` only when the wait timed out.
+    /// Whether the result may differ from the previous one. It is `false` only if the response's index is unchanged.
     pub changed: bool,
     /// Delay before the next query.
     pub pause: Duration,
@@ -73,9 +73,9 @@ impl Poller {
 
     /// Records a response's index (0 if it has none) and latency.
     ///
-    /// A lower index means a restored snapshot or a lagging server. It counts as a change, and the next query blocks on that index,
-    /// so no update is missed. A response without an index cannot be blocked on: it always counts as a change, and is polled with
-    /// backoff.
+    /// An index lower than the previous one comes from a restored snapshot or a lagging server. It counts as a change, and the next query
+    /// blocks on the lower index, so no update is missed. A response without an index always counts as a change. Such a query cannot block,
+    /// so it is repeated with backoff.
     pub fn answered(&mut self, index: u64, latency: Duration) -> Step {
         let changed = index == 0 || index != self.after;
         let blocked = latency >= BLOCKED_MIN.min(self.pace.wait / 2);

@@ -19,7 +19,7 @@ use tokio::{
 /// Maximum concurrent lookups per thread pool, including lookups whose caller has timed out.
 const LOOKUPS_MAX: usize = 512;
 const SLOW_NAMES_MAX: usize = 65_536;
-/// A failure after this long counts as a timeout: `getaddrinfo` has no timeout error, and its shortest timeout is one second.
+/// A lookup that fails after this long counts as timed out. `getaddrinfo` has no timeout error, and its shortest timeout is one second.
 const TIMEOUT_MIN: Duration = Duration::from_millis(900);
 
 /// The resolver for all names except the targets of health checks.
@@ -28,7 +28,7 @@ pub static DEFAULT: Resolver = Resolver::system();
 type Addresses = io::Result<Vec<SocketAddr>>;
 type Pending = watch::Receiver<Option<Addresses>>;
 
-/// A name's recent lookup times select its thread pool, so that a slow or unresponsive DNS zone does not starve other names.
+/// The thread pool for a name's lookups, chosen by its recent lookup times, so that a slow DNS zone does not starve other names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Pool {
     Fast,
@@ -147,7 +147,7 @@ impl Resolver {
     }
 }
 
-/// Whether the error comes from the resolver or this host, in which case the name may still exist.
+/// Whether a lookup failed because of a temporary resolver failure or a lack of local resources. If so, the name may still exist.
 pub fn is_resolver_failure(error: &io::Error) -> bool {
     // The standard library exposes `EAI_AGAIN` only as a message. The second text is musl's.
     let message = error.to_string().to_lowercase();

@@ -55,7 +55,7 @@ impl ServiceManager {
 
     /// Reports a new state and a status text.
     pub fn tell(&self, state: ServiceState, status: &str) {
-        // rustix's clock crashes under valgrind, so it is read only when needed.
+        // Read the clock only if there is a service manager to notify, because rustix's clock crashes under valgrind.
         if self.socket.is_some() {
             self.send(&message(Some(state), status, monotonic_usec().unwrap_or(0)));
         }
@@ -99,7 +99,7 @@ fn message(state: Option<ServiceState>, status: &str, monotonic_usec: u64) -> St
         Some(ServiceState::Reloading) => format!("RELOADING=1\nMONOTONIC_USEC={monotonic_usec}\n"),
         Some(ServiceState::Stopping) => "STOPPING=1\n".to_owned(),
     };
-    // A line break in the status would start a new assignment.
+    // Replace line breaks in the status, because `sd_notify` treats each line as a separate `KEY=value` field.
     format!("{state}STATUS={}", status.replace(['\n', '\r'], " "))
 }
 

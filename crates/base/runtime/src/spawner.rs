@@ -24,7 +24,7 @@ impl Shutdown {
 impl Tasks {
     /// Like [`Self::spawn`], but drops the task at shutdown.
     pub fn spawn_cancellable(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        // Boxed, because the enclosing futures would each reserve room for it.
+        // Box the task, because each future that wraps it would otherwise reserve space for a copy.
         let (shutdown, task) = (self.shutdown().clone(), Box::pin(task));
         self.spawn(name, async move {
             shutdown.race(task).await;
@@ -32,7 +32,7 @@ impl Tasks {
     }
 }
 
-/// Spawns tasks that end with their connection. The reference is weak because those tasks hold a spawner themselves.
+/// A hyper executor whose tasks are aborted when their connection ends. The reference is weak, because the tasks hold a `Spawner` too.
 #[derive(Clone)]
 pub struct Spawner(pub Weak<Mutex<JoinSet<()>>>);
 

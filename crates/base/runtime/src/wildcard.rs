@@ -19,12 +19,12 @@ fn counterpart(addr: SocketAddr) -> Option<SocketAddr> {
         SocketAddr::V6(a) if a.ip().is_unspecified() => Ipv4Addr::UNSPECIFIED.into(),
         _ => return None,
     };
-    // With port 0, the two sockets would get different ports.
+    // Skip port 0, because the IPv4 and IPv6 sockets would be assigned different ephemeral ports.
     (addr.port() != 0).then(|| SocketAddr::new(other, addr.port()))
 }
 
-/// Binds every address. For a wildcard address it also binds the other family's wildcard, unless `addrs` has an address of that
-/// family on the same port. A family that the host lacks is skipped if the other one is available.
+/// Binds every address in `addrs`. A wildcard address is bound on both IPv4 and IPv6, unless `addrs` lists the same port for the other IP
+/// version. If the host supports only one of the two versions, the other wildcard is skipped.
 ///
 /// # Errors
 /// Binding a requested address fails. If only the added wildcard is in use, that is logged and ignored.
@@ -107,7 +107,7 @@ impl<T> Both<T> {
     }
 }
 
-/// Listens for TCP on `addr`, and in both families if it is a wildcard.
+/// Listens for TCP connections on `addr`. A wildcard address listens on both IPv4 and IPv6.
 pub(crate) fn listen(addr: SocketAddr) -> io::Result<Box<dyn Listener>> {
     let bound = bind_each(&[addr], |addr| tokio::net::TcpListener::from_std(tcp(addr)?))?;
     bound.iter().for_each(crate::detect_dead_peer);
@@ -117,7 +117,7 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<Box<dyn Listener>> {
     })
 }
 
-/// Binds UDP on `addr`, and in both families if it is a wildcard.
+/// Binds a UDP socket to `addr`. A wildcard address is bound on both IPv4 and IPv6.
 pub(crate) fn datagram(addr: SocketAddr) -> io::Result<Box<dyn Datagram>> {
     let bound = bind_each(&[addr], |addr| tokio::net::UdpSocket::from_std(udp(addr, false)?))?;
     Ok(match Both::new(bound)? {

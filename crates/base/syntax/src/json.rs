@@ -24,7 +24,7 @@ pub fn read(text: &str) -> Result<Node, SyntaxError> {
     Ok(node)
 }
 
-/// Adds a hint to the error, because for a raw value the parser reports trailing commas, comments and wrong quotes identically.
+/// Returns the parser's error message with a hint. `serde_json` itself does not tell trailing commas, comments and wrong quotes apart.
 fn describe(text: &str, error: &serde_json::Error) -> String {
     let what = without_position(&error.to_string());
     if what == "invalid escape" {

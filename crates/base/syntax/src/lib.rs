@@ -113,7 +113,7 @@ pub fn read(text: &str, format: Format) -> Result<Node, SyntaxError> {
     }
 }
 
-/// Gives JSON the shape of HCL: every object under a key is a list of one block.
+/// Wraps every object under a key in a one-element list, so that JSON yields the same tree as HCL blocks do.
 fn wrap_objects(node: Node) -> Node {
     let data = match node.data {
         Data::Object(members) => Data::Object(

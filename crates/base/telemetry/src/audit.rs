@@ -163,7 +163,7 @@ impl Writer {
 
 struct Output {
     sink: AuditSink,
-    /// `None` for stdout and stderr, or if a full disk has prevented opening the file.
+    /// The open audit log file. `None` for stdout and stderr, or if a full disk has prevented opening the file.
     file: Option<RotatedFile>,
 }
 

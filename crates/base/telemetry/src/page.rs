@@ -62,7 +62,7 @@ fn sources(dir: &Path, all: &mut String) {
     }
 }
 
-/// The registry checks the converse, that every emitted metric is listed, in each test that runs a whole agent.
+/// Every metric in the table must be emitted somewhere. Tests that run a whole agent check that every emitted metric is in the table.
 #[test]
 fn what_is_listed_is_emitted_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -236,7 +236,7 @@ extensible! {
 /// An ACL write.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum AclCommand {
-    /// Creates the first management token. Later bootstraps are rejected, unless `reset` equals the reset index given in the error.
+    /// Creates the first management token. A repeated bootstrap is rejected, unless `reset` is the reset index that the rejection reports.
     Bootstrap {
         /// Accessor of the token.
         accessor: Str,
@@ -251,7 +251,8 @@ pub enum AclCommand {
         accessor: Str,
         /// Secret ID of the token.
         secret: SecretToken,
-        /// Agent tokens. They are created only with the first management token, so that a deleted agent token is not recreated.
+        /// Agent tokens to create together with the first management token. They are ignored afterwards, so that a deleted one stays
+        /// deleted.
         nodes: Vec<NodeToken>,
     },
     /// Sets the secret that authenticates requests between this datacenter's servers. Each new leader rotates it.
@@ -446,7 +447,7 @@ impl AclReplica {
     }
 }
 
-/// Identifies a replicated row. Link targets sort first: policies, then roles, then tokens.
+/// Identifies a replicated ACL object. Policies sort before roles and roles before tokens, so an object follows those that it links to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum ReplicaKey {
     /// A policy, by id.
@@ -457,12 +458,12 @@ pub enum ReplicaKey {
     Token(Str),
 }
 
-/// Digests of the replicated rows, which are spread over 256 buckets by their ids.
+/// Digests that let a secondary datacenter find changed ACL objects. The objects are hashed by ID into 256 buckets.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReplicaSummary {
     /// Digest of every bucket; 0 for an empty one.
     pub buckets: BTreeMap<u8, u128>,
-    /// Per-row digests of the buckets that differ from the caller's, in bucket order, up to the page size.
+    /// The digest of each object in the buckets whose digest differs from the caller's. It holds at most one page, in bucket order.
     pub listed: BTreeMap<u8, Vec<(ReplicaKey, u128)>>,
 }
 
@@ -553,8 +554,8 @@ pub enum AclQuery {
         /// The current time, in Unix milliseconds.
         now_ms: u64,
     },
-    /// Digests of the replicated rows. Needs format 3. Digests cover secrets, so a token without `acl:write` gets the answer of
-    /// `Replica` instead.
+    /// Returns digests of the replicated ACL objects. Needs format 3. The digests are derived from secrets, so for a token without
+    /// `acl:write` this query is answered like a `Replica` query.
     ReplicaSummary {
         /// The caller's bucket digests. The response lists the rows of buckets that differ.
         known: BTreeMap<u8, u128>,

@@ -58,9 +58,9 @@ impl Query {
 /// The result of a [`ChangesQuery`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Changes {
-    /// A hash of the cluster, the token and the default ACL policy. These can change a listing without changing its index.
+    /// A hash identifying the cluster, the token and the default ACL policy. A change in any of them can alter a listing at the same index.
     pub epoch: u64,
-    /// The index that the plain listing query would report. In a delta, it is 0 unless it exceeds [`ChangesQuery::since`].
+    /// The index that the plain listing query would report. A delta reports 0 instead if that index is at most [`ChangesQuery::since`].
     pub modified: u64,
     /// The rows.
     pub rows: Rows,
@@ -96,10 +96,10 @@ pub enum Rows {
     ListAgain(Gap),
 }
 
-/// Why a change query cannot be answered, so that the client must list again.
+/// Why the server cannot compute a delta, so that the client needs the full listing again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Gap {
-    /// The history since the client's index is incomplete: tombstones were reaped, or the journal of instance changes starts later.
+    /// Changes since the client's index are no longer known, because tombstones were reaped or the instance change journal starts later.
     #[error("the changes after this index are no longer kept")]
     Compacted,
     /// The state was replaced by a snapshot restore.
@@ -196,7 +196,7 @@ impl Row for CheckServiceNode {
 pub struct MismatchedRows;
 
 impl QueryResult {
-    /// Returns the IDs of a listing's rows. Yields nothing unless the result is of a query that [`Query::has_changes`].
+    /// Returns the IDs of a listing's rows, or nothing if the listing does not support change queries (see [`Query::has_changes`]).
     #[expect(clippy::wildcard_enum_match_arm, reason = "other results have no changes")]
     pub fn row_ids(&self) -> Box<dyn ExactSizeIterator<Item = RowId> + '_> {
         match self {
@@ -226,7 +226,7 @@ impl QueryResult {
 
 fn merge<R: Row>(rows: &mut Vec<R>, changed: Vec<R>, deleted: Vec<RowId>) {
     let replaced: BTreeSet<RowId> = changed.iter().map(Row::id).chain(deleted).collect();
-    // Do not sort after an empty delta. A listing with terminating gateways gets only empty deltas, and must keep its own order.
+    // Skip sorting after an empty delta, because a listing with terminating gateways has a different order. It gets only empty deltas.
     if replaced.is_empty() {
         return;
     }

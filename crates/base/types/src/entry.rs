@@ -166,7 +166,7 @@ impl EntryKind {
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|k| k.as_str() == word)
     }
-    /// Whether entries of this kind have a name. The only kind without names has a single entry.
+    /// Whether entries of this kind have a name. Only the singleton `mesh` entry has none.
     pub fn is_named(self) -> bool {
         self != Self::Mesh
     }
@@ -216,7 +216,7 @@ impl ConfigEntry {
     pub fn kind(&self) -> EntryKind {
         self.body.kind()
     }
-    /// Returns the lowest format that can store this entry, ignoring the tagged fields that [`crate::codec::needs`] finds.
+    /// Returns the lowest format version that can store this entry. Tagged fields may need a higher one; see [`crate::codec::needs`].
     pub fn format(&self) -> u8 {
         if let Some(format) = self.enforcing_format() {
             return format;
@@ -274,7 +274,8 @@ impl ConfigEntry {
         };
         names.into_iter().filter(|name| !name.is_empty())
     }
-    /// Whether the entry sets rate limits, locality priority or a failover policy. Earlier releases decode these fields, but reject them.
+    /// Whether the entry sets rate limits, locality priority or a failover policy. Earlier releases decode these fields but reject their
+    /// use.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only these kinds have such fields")]
     fn uses_traffic_policy(&self) -> bool {
         let by_locality = |p: &Option<PrioritizeByLocality>| p.as_ref().is_some_and(|p| !p.mode.is_empty());

@@ -1,7 +1,7 @@
 //! The export resources of the `multicluster.v2` API.
 //!
-//! Writing a resource adds its services to the partition's `exported-services` config entry. That entry alone decides what is exported. A
-//! resource disappears once the entry contains none of its exports.
+//! The partition's `exported-services` config entry alone decides what is exported, so writing a resource adds its services to that entry.
+//! A resource is deleted once all of its services have been removed from the entry.
 
 use crate::{
     codec::{self, extensible},
@@ -161,7 +161,7 @@ pub enum ExportOutcome {
     Conflict,
     /// The resources would exceed [`RESOURCES_BYTES_MAX`].
     TooLarge,
-    /// The write repeatedly lost to concurrent writes of the entry.
+    /// The write failed after retries, because the `exported-services` entry kept changing concurrently.
     Contended,
 }
 
@@ -170,7 +170,7 @@ pub enum ExportOutcome {
 pub struct StoredExports {
     /// The partition's `exported-services` entry.
     pub entry: Option<Arc<ConfigEntry>>,
-    /// The partition's rows in the resource table. If empty, the entry may hold resources in the packed form of format 3.
+    /// The partition's stored export resources. If empty, they may instead be embedded in the config entry's `Meta`, as in format 3.
     pub rows: Vec<Arc<ExportResource>>,
 }
 
@@ -198,10 +198,10 @@ impl ExportSet {
         Ok(Self::of(entry, if stored.rows.is_empty() { packed? } else { stored.rows.clone() }))
     }
 
-    /// Reconciles the stored resources `rows` with an `entry` that a client has written.
+    /// Reconciles the stored resources `rows` with an `exported-services` entry that a client has written.
     ///
-    /// A format 3 agent embeds the resource list in the entry. A check-and-set write has a current list, which replaces `rows`. Any other
-    /// write may have a stale list, so only its newer resource versions are used.
+    /// An agent at format 3 embeds its copy of the resources in the entry. In a check-and-set write, that copy is current and replaces
+    /// `rows`. In any other write it may be stale, so the highest version of each resource wins.
     ///
     /// # Errors
     /// The resources inside the entry are damaged.
@@ -219,7 +219,7 @@ impl ExportSet {
         Ok(Self::of(entry, all))
     }
 
-    /// If several resources have the same ID, the last one wins.
+    /// Builds the set from a config entry and its resources. If several resources have the same ID, the last one wins.
     fn of(mut head: ConfigEntry, resources: Vec<Arc<ExportResource>>) -> Self {
         let body = if let EntryBody::ExportedServices(body) = &mut head.body {
             std::mem::take(&mut **body)
@@ -258,7 +258,7 @@ impl ExportSet {
         ConfigEntry { body: EntryBody::ExportedServices(Box::new(self.body)), ..self.head }
     }
 
-    /// Whether `written` has exactly the exports that would remain after deleting this set's only resource.
+    /// Whether this set has a single resource, and the entry `written` has exactly the exports that deleting that resource would leave.
     pub fn is_emptied_by(mut self, written: &ConfigEntry) -> bool {
         let ([only], EntryBody::ExportedServices(body)) = (&self.rows()[..], &written.body) else {
             return false;
@@ -297,7 +297,7 @@ impl ExportSet {
             self.resources.insert(id.clone(), resource.clone());
             ExportOutcome::Stored(resource)
         });
-        // Clients only compare hashes, so any hash will do. Encoding this value cannot fail.
+        // Any hash function will do, because clients only compare hashes for equality. The encoding cannot fail.
         self.head.hash = fnv1a(&codec::encode(&(&self.head.meta, &self.body)).unwrap_or_default());
         outcome
     }

@@ -88,7 +88,7 @@ pub enum ExternalRows {
     Assigned {
         /// A digest that changes when any assigned check changes.
         digest: u64,
-        /// `None` if the checker's digest is current.
+        /// The checks assigned to the agent; `None` if they are unchanged since the digest that it sent.
         checks: Option<Vec<Arc<HealthCheck>>>,
     },
 }

@@ -18,8 +18,8 @@ pub const TAG: &str = "fmt";
 /// The first bytes of every state snapshot. The format version follows as a little-endian `u16`.
 pub const SNAPSHOT_MAGIC: &[u8; 8] = b"PRAETOR\0";
 
-/// The semantics under which a command is applied. Every release must replay a log to the same state, so a fix to these semantics applies
-/// only to commands that opt in.
+/// The version of the state machine logic that applies a command. Every release must replay a log to the same state, so a fix to that logic
+/// affects only commands that opt in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rules {
     /// The rules of formats 1 to 4.

@@ -21,7 +21,7 @@ const AGE_MS_MAX: u64 = 87_600 * 3_600_000;
 pub struct Retention {
     /// Maximum number of earlier versions per key.
     pub versions: u64,
-    /// Maximum time since a version was replaced.
+    /// How long a version is kept after it was replaced, in milliseconds.
     pub age_ms: u64,
     /// Maximum total size of the earlier versions under the prefix.
     pub bytes: u64,

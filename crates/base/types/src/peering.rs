@@ -99,7 +99,7 @@ impl Peering {
         !self.peer_id.is_empty()
     }
 
-    /// Whether the peering may have a stream, imported rows and a trust bundle.
+    /// Whether the peering is neither terminated nor being deleted. Only then may it have a stream, imported rows and a trust bundle.
     pub fn is_live(&self) -> bool {
         !matches!(self.state, PeeringState::Deleting | PeeringState::Terminated)
     }
@@ -118,7 +118,7 @@ impl Peering {
 pub struct PeeringSecrets {
     /// The single-use secret in the latest peering token. Acceptor only.
     pub establishment: SecretToken,
-    /// Acceptor only: the stream secret issued in exchange for the establishment secret, until the dialer first uses it.
+    /// The stream secret that was issued for the establishment secret, but that the dialer has not used yet. Acceptor only.
     pub pending: SecretToken,
     /// The current stream secret, with which the dialer authenticates its replication stream.
     pub active: SecretToken,
@@ -161,7 +161,7 @@ extensible! {
     packed in legacy
 }
 
-/// A peering write by the leader. A command with an `id` requires a live peering with that ID; for `Purge`, it need only exist.
+/// A Raft command that changes a peering. An `id` must name an existing peering, which must not have ended, except for `Purge`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PeeringCommand {
     /// Stores a peering on the acceptor, with a new establishment secret. An existing one keeps its ID, stream secrets and imports.
@@ -239,7 +239,8 @@ pub enum PeeringCommand {
         /// The peering's name.
         name: Str,
     },
-    /// Removes a batch of an ended peering's imported rows. Once none remain, it returns `Bool(true)` and drops the record if `Deleting`.
+    /// Removes a batch of the rows imported by an ended peering. Once none remain, it returns `Bool(true)`, and also removes the peering
+    /// itself if its state is `Deleting`.
     Purge {
         /// The peering's ID.
         id: Str,
@@ -339,7 +340,7 @@ pub struct PeeringRequest {
 /// The operation of a [`PeeringRequest`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PeeringOp {
-    /// Creates or renews an acceptor's record. Returns `Token`.
+    /// Creates or renews a peering on the accepting side. Returns `Token` with the peering token.
     GenerateToken {
         /// Local name of the peer.
         name: Str,
@@ -364,7 +365,8 @@ pub enum PeeringOp {
     },
     /// Returns `Streams`, with one row for each peering of the partition.
     Streams,
-    /// `ExchangeSecret`, forwarded by a follower; `partition` is ignored. Returns `Token` with the stream secret.
+    /// A dialer's `ExchangeSecret` call that a follower forwards to the leader. Returns `Token` with the stream secret. The request's
+    /// `partition` is ignored.
     Exchange {
         /// The peering's ID in the accepting cluster.
         id: Str,

@@ -45,7 +45,7 @@ extensible! {
 }
 
 extensible! {
-    /// Settings for rendering a query from the requested name.
+    /// The template settings of a prepared query, which interpolates the name that the client requests.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct QueryTemplate {
         /// The template type: [`NAME_PREFIX_MATCH`], or empty if the query is not a template.
@@ -85,15 +85,16 @@ extensible! {
         pub peer: Str,
     }
     added {
-        /// Partition of the instances; inherited if empty.
+        /// Partition of the instances; empty means the default partition.
         pub partition: Str => packed(1),
-        /// Namespace of the instances; inherited if empty.
+        /// Namespace of the instances; empty means the default namespace.
         pub namespace: Str => packed(2),
     }
     packed in legacy
 }
 
-/// Where instances are looked up. An empty field is inherited from the query's service. If it is empty there too, the default applies.
+/// The partition, namespace and peer in which a prepared query looks up instances. A failover target inherits an empty partition or
+/// namespace from the query's service. If the service has none either, the default one is used.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Location {
     /// The partition.
@@ -177,9 +178,9 @@ extensible! {
         pub datacenter: Str,
     }
     added {
-        /// Partition of the instances; inherited if empty.
+        /// Partition of the instances; empty means the partition of the query's service.
         pub partition: Str => packed(1),
-        /// Namespace of the instances; inherited if empty.
+        /// Namespace of the instances; empty means the namespace of the query's service.
         pub namespace: Str => packed(2),
     }
     packed in legacy
@@ -289,8 +290,8 @@ impl PreparedQuery {
 pub enum ExecuteTarget {
     /// A query by id or name.
     Named(Str),
-    /// A failover query from another datacenter, with its template already rendered. It does not fail over again. The query stays encoded,
-    /// because a `PreparedQuery` cannot be used as a map key.
+    /// A query that another datacenter forwarded for failover, with its template already rendered. It does not fail over again. It is kept
+    /// encoded, because requests are used as map keys and `PreparedQuery` cannot be one.
     Rendered(Vec<u8>),
     /// As `Rendered`, for a failover to another partition, which must export the service. Needs format 3.
     Exported {

@@ -18,8 +18,8 @@ pub type Tagged = BTreeMap<Str, ServiceAddress>;
 
 /// Validates the `given` ports, and sets `port` to the default port's number.
 ///
-/// A client may write back the tagged addresses in which earlier releases show named ports. These addresses are removed from `tagged`, and
-/// supply the ports if `given` is empty.
+/// Earlier releases return named ports as tagged addresses, which a client may write back. Such addresses are removed from `tagged`, and
+/// are used as the ports if `given` is empty.
 ///
 /// # Errors
 /// The first broken rule.

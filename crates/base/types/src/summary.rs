@@ -51,7 +51,7 @@ pub struct HealthCount {
 }
 
 impl HealthCount {
-    /// Counts one item, in the worst state of its checks.
+    /// Increments the passing, warning or critical count, according to the worst status among `checks`.
     fn add<'a>(&mut self, checks: impl IntoIterator<Item = &'a Arc<HealthCheck>>) {
         let failing = checks.into_iter().filter(|check| check.status.as_str() != status::PASSING);
         match failing.map(|check| check.status.as_str() != status::WARNING).max() {

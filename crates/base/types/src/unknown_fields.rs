@@ -1,4 +1,4 @@
-//! Decides which unknown JSON fields to ignore. Some must be, because newer Consul clients send new fields even when they are unset.
+//! Decides which unknown JSON fields to ignore rather than reject. Newer Consul clients send new fields even when they are unset.
 
 use serde_json::Value;
 

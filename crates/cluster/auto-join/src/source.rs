@@ -105,7 +105,7 @@ impl Source {
     }
 }
 
-/// Removes credentials that a provider may echo in an error. After the first line, AWS errors quote the request with its session token.
+/// Redacts credentials in a provider's error. Only the first line is kept, because later lines of AWS errors can contain a session token.
 fn sanitize(query: &Query, mut error: String) -> String {
     let secrets = match query {
         Query::Aws(aws) => vec![&aws.secret_access_key, &aws.session_token, &aws.access_key_id],

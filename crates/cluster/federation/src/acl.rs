@@ -126,7 +126,7 @@ impl AclReplicator<'_> {
         Ok(rows)
     }
 
-    /// Fetches one page of rows from the primary, for a prefix of `keys`.
+    /// Fetches the rows for `keys` from the primary. One page is returned, so it may cover only the first keys.
     async fn fetch(&self, keys: &[ReplicaKey]) -> Result<AclReplica, RequestError> {
         if keys.is_empty() {
             return Ok(AclReplica::default());
@@ -202,8 +202,8 @@ impl AclReplicator<'_> {
 
 /// Builds the Raft commands for `changes`. If everything fits, it uses a single command, so that replacing a token is atomic.
 ///
-/// Removals come first, because a new row may reuse a removed row's name or secret. On format 2 servers, a later removal would drop the new
-/// row's lookup entry.
+/// Removals come first, because a new row may reuse a removed row's name or secret. On format 2 servers, removing the old row afterwards
+/// would also drop the new row from the name or secret index.
 fn commands(changes: AclReplica) -> Vec<Command> {
     fn part<R: serde::Serialize>(rows: Vec<R>, field: fn(&mut AclReplica) -> &mut Vec<R>) -> Vec<Command> {
         batches(rows, Vec::<()>::new(), |rows, _| {

@@ -55,7 +55,7 @@ pub struct Opened {
     pub through: Candidate,
     /// When to retry a preferred gateway; `None` if the tunnel already uses a preferred gateway.
     pub until: Option<Instant>,
-    /// A guard to keep while the tunnel is in use.
+    /// A guard that keeps this tunnel in the dialer's list of open tunnels until it is dropped.
     pub held: Held,
 }
 

@@ -24,7 +24,7 @@ use types::{
 
 /// Wait time of blocking queries to the primary. A longer wait saves nothing and delays detecting a dead connection.
 const REPLICATION_WAIT: Duration = Duration::from_secs(30);
-/// Interval between full comparisons, which repair the replicated data after a snapshot restore.
+/// Interval between full comparisons with the primary's data, which repair any divergence after a snapshot restore.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval at which the local gateways are compared with the published state, even without a change.
 const PUBLISH_WAIT: Duration = Duration::from_secs(15);

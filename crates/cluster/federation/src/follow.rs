@@ -6,7 +6,7 @@ use runtime::Tasks;
 use std::{sync::Arc, time::Duration};
 use types::query::{Consistency, Query, QueryOptions, QueryResult};
 
-/// No rate limit and a short backoff, because the query reads local state, which recovers quickly.
+/// The pacing of the blocking query. It needs no rate limit and only a short backoff, because it reads local state.
 const PACE: Pace = Pace {
     wait: Duration::from_secs(60),
     pause: Duration::from_secs(1),

@@ -1,4 +1,4 @@
-//! Which mesh gateways lead to a datacenter, and in which order they are tried. Pure: time and randomness are arguments.
+//! Chooses which mesh gateways to try for a datacenter, and in which order. It does no I/O, and takes time and randomness as arguments.
 
 use poll::Backoff;
 use rand::{RngCore, seq::SliceRandom};
@@ -67,7 +67,7 @@ impl Endpoint {
     }
 }
 
-/// The location of a gateway, in order of preference.
+/// Where a gateway runs or how it was discovered. Variants are in order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Tier {
     /// A mesh gateway in the local datacenter.
@@ -76,7 +76,7 @@ pub enum Tier {
     Remote,
     /// A mesh gateway from the `primary_gateways` setting.
     Configured,
-    /// In the primary datacenter, which forwards to the target.
+    /// A mesh gateway in the primary datacenter, which forwards to the target datacenter.
     Primary,
 }
 

@@ -68,8 +68,10 @@ pub enum Route {
 pub struct Routes(ArcSwap<HashMap<Ipv6Addr, Route>>);
 
 impl Routes {
-    /// Rebuilds the routes. `local` maps the node names of datacenter `own`'s servers to their WAN addresses. `wan_members` lists the
-    /// member names in the WAN pool. Each datacenter in `always` also gets a wildcard route, which reaches any of its servers.
+    /// Rebuilds the routes to the servers of the local datacenter `own` and to the WAN pool members named in `wan_members`.
+    ///
+    /// `local` gives the node name and WAN address of each local server. Each datacenter in `always` also gets a wildcard route, which
+    /// reaches any of its servers.
     pub fn set<'a>(
         &self,
         own: &str,

@@ -21,7 +21,7 @@ use types::{
 };
 
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
-/// `wait` also bounds the replication lag reported for an idle prefix.
+/// The pacing of the change queries. An idle prefix syncs once per `wait`, which therefore bounds its reported replication lag.
 const PACE: Pace = Pace {
     wait: Duration::from_secs(10),
     pause: Duration::from_secs(1),
@@ -122,8 +122,8 @@ fn unexpected() -> RequestError {
 }
 
 impl Replicator {
-    /// Replicates one prefix. After any error, all keys are compared again, because a write may have been partly applied or the primary may
-    /// have gone through a recovery.
+    /// Replicates one prefix. After any error it compares all keys again, because a write may have been partly applied or the primary may
+    /// have lost data in an outage recovery.
     async fn run(mut self, mut poller: Poller, status: &Status) {
         let (tenancy, prefix) = (self.row.tenancy.clone(), self.row.prefix.clone());
         loop {
@@ -154,7 +154,8 @@ impl Replicator {
     /// Waits for changes to the KV prefix in the primary datacenter and applies them locally. Returns the primary's index.
     async fn sync(&mut self) -> Result<u64, RequestError> {
         if self.query.since == 0 {
-            // Read the local revision before querying the primary. It fences the write, so a stale listing cannot replace a newer one.
+            // Read the replica's revision before querying the primary. It is the write's fencing token, so a stale listing cannot replace a
+            // newer one.
             self.row.revision = self.stored_revision().await?;
         }
         let datacenter = Some(self.settings.primary.clone());

@@ -46,7 +46,8 @@ impl Kind {
         }
     }
 
-    /// Returns the query to watch. It reads the primary's rows, or their digests for ACLs. For `Keys`, it lists the local replica prefixes.
+    /// Returns the blocking query that detects changes to this kind of data. It reads the primary's rows, or for ACLs their digests. For
+    /// `Keys`, it lists the KV prefixes that this datacenter replicates.
     pub fn query(self) -> Query {
         match self {
             Self::ConfigEntries => Query::AllConfigEntries,
@@ -88,8 +89,8 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
         .map(|(_, e)| ConfigEntry::clone(e))
         .collect();
     let delete: Vec<_> = ours.keys().filter(|place| !theirs.contains_key(*place)).cloned().collect();
-    // Change the per-namespace entries that emulate the `*/*` intentions entry only after `*/*` itself is stored. The leader rejects `*/*`
-    // while an older server is present.
+    // Older releases emulate the `*/*` intentions entry with one entry per namespace. Change those only once `*/*` itself is stored,
+    // because the leader rejects `*/*` while an older server is present.
     let (wildcards, set): (Vec<_>, Vec<_>) = set.into_iter().partition(ConfigEntry::is_for_all_namespaces);
     let stands_in = |place: &(Tenancy, EntryKey)| {
         wildcards.iter().any(|wildcard| wildcard.tenancy.covers(&place.0) && wildcard.key() == place.1)
@@ -98,7 +99,8 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     let (set_last, set): (Vec<_>, Vec<_>) =
         set.into_iter().partition(|e| stands_in(&(e.tenancy.clone(), e.key())));
     let (delete_last, delete) = delete.into_iter().partition(stands_in);
-    // Write request limits in their own commands. They are rejected while an older server is present, which must not block other entries.
+    // Put `control-plane-request-limit` entries in separate commands, so that their rejection during an upgrade does not block other
+    // entries.
     let (limits, set): (_, Vec<_>) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
     let (gateways, set) = set.into_iter().partition(|e| e.enforcing_format().is_some());
     let command = |set, delete| Command::ReplicateConfigEntries { set, delete };

@@ -86,15 +86,17 @@ fn plan(local: &QueryResult, remote: &QueryResult) -> Option<Vec<Command>> {
     }))
 }
 
-/// Replicates partitions and namespaces. Other replicators write through it as their [`Writer`], so that it can replicate a missing
-/// namespace before a row in that namespace is written.
+/// Replicates partitions and namespaces. It is also the [`Writer`] of the other replicators, so that it can create a missing namespace
+/// before they write a row into it.
 pub(crate) struct TenancyReplicator {
     query: Arc<dyn Reader>,
     submit: Arc<dyn Writer>,
     primary: DatacenterName,
     token: SecretToken,
-    /// Whether the last round requested the removal of a partition or namespace, which takes effect only once it is empty. The lock also
-    /// serializes rounds, so that a stale response cannot undo a newer one.
+    /// Whether the last round asked to delete a partition or namespace. The deletion completes only once that partition or namespace is
+    /// empty.
+    ///
+    /// The mutex also serializes rounds, so that a stale response cannot undo a newer one.
     removing: Mutex<bool>,
 }
 

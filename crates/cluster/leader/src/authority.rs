@@ -45,7 +45,7 @@ pub(crate) fn first_root(
     let params = RootParams {
         cluster_id: cluster_id.clone(),
         name_id: Str::from(name_id),
-        // Positive and small enough for every certificate and JSON parser.
+        // Keep the serial number positive and below 2^31, so that every X.509 and JSON parser accepts it.
         serial_number: rng.random_range(1..1 << 31),
         now: i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX),
     };

@@ -19,8 +19,8 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// Time after which a failed server counts as dead. It is long enough for a restart, because a removed server must wait out the
-/// stabilization time before it votes again.
+/// Time after which a failed server counts as dead and may be removed. It allows for a restart, because a removed server regains its vote
+/// only after the stabilization time.
 const FAILED_GRACE: Duration = Duration::from_secs(20);
 /// How long a server may be absent from gossip before it counts as dead. This gives a restarted leader time to learn all members.
 const ABSENT_GRACE: Duration = Duration::from_secs(60);
@@ -195,7 +195,8 @@ pub(crate) struct Votes {
     pub target: Version,
 }
 
-/// Selects the voters: all servers except read replicas, or one per zone. During an upgrade, only servers of one version.
+/// Chooses which servers should vote: all except read replicas, or one per redundancy zone. During an upgrade, it chooses servers of a
+/// single version.
 pub(crate) fn votes(
     view: &MembershipView<'_>,
     gossip: &BTreeMap<ServerId, GossipServer>,
@@ -240,8 +241,8 @@ pub(crate) fn votes(
         (UpgradeStatus::Disabled, zones::plan(&candidates, view.own_id))
     } else {
         let configured = view.bootstrap_expect.max(view.config.min_quorum) as usize;
-        // With three or more servers in gossip, require three voters. Otherwise, while one is down, the rest could look like a one-server
-        // cluster and its replacement.
+        // Require three voters once gossip lists three or more servers. Otherwise, with one of three down, the other two could be mistaken
+        // for an upgrade that replaces a single-server cluster.
         let observed = if gossip.len() >= upgrade::TOLERANT { upgrade::TOLERANT } else { 0 };
         let has_vacancy = gossip.values().any(|seen| !is_alive(seen.status));
         upgrade::plan(&candidates, view.own_id, configured.max(observed), has_vacancy)
@@ -342,7 +343,7 @@ fn removal(
     // A removal can commit only if the live voters form a quorum. Count every voter that is down, even one that failed only recently.
     let lost = others().filter(|s| s.voter && !status(s).is_some_and(is_alive)).count();
     let decidable = lost <= voters.saturating_sub(1) / 2;
-    // A server cannot return once another live server has its address, so remove it even if dead server cleanup is off.
+    // Remove a failed server whose address a live server has taken, even if dead server cleanup is off, because it cannot return.
     let replaced = |s: &RaftServer| {
         let at_its_place = |(id, seen): (&ServerId, &GossipServer)| {
             *id != s.id && is_alive(seen.status) && seen.addr == s.addr

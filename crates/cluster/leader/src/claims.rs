@@ -14,14 +14,14 @@ use types::{
     query::NodeState,
 };
 
-/// The reason why a node without a member may be deregistered.
+/// The reason why a catalog node without a gossip member may be deregistered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Gone {
     /// No reason is known, so the node stays.
     Unknown,
     /// Gossip reaped the member with this node ID.
     Reaped(Str),
-    /// Full reconciliations have found no member for the grace period.
+    /// The node has had no gossip member in any full reconciliation during the grace period.
     Missing,
 }
 
@@ -84,7 +84,8 @@ impl<'a> Claims<'a> {
         holder.into_iter().flat_map(|m| self.others(m.tag("id"), name)).collect()
     }
 
-    /// Plans the write for node `name` (case-folded), given its catalog `rows`. `twins` holds the catalog rows of [`Self::twins`].
+    /// Plans the catalog write for the node `name` (case-folded), given its catalog `rows`. `twins` holds the catalog rows of the other
+    /// live members with the same node ID; see [`Self::twins`].
     pub(crate) fn plan(
         &self,
         name: &str,
@@ -108,8 +109,8 @@ impl<'a> Claims<'a> {
             let moves = self.is_renamed(name, rows);
             return if moves { None } else { plan_member(member, rows, datacenter, own_node) };
         }
-        // Several live members share an ID if an agent was cloned, or was renamed and its old name has not failed yet. The catalog allows
-        // one node per ID. The current owner keeps the ID; without an owner, the member with the lowest name gets it.
+        // The catalog allows one node per ID, but live members can share an ID after cloning, or briefly after a rename. The node that
+        // already has the ID in the catalog keeps it. If none has it, the member whose name sorts first gets it.
         let id = member.tag("id");
         let has = |rows: &NodeState| row_id(rows).eq_ignore_ascii_case(id);
         let first = || self.others(id, name).all(|m| *fold(&m.name) > *name);

@@ -18,7 +18,7 @@ use types::{
 const KEYS_MAX: u32 = 4096;
 /// A session expires after this multiple of its TTL without a renewal.
 const TTL_MULTIPLIER: u32 = 2;
-/// How often the clock for key TTLs is written to the log while any key has a TTL. After a restart, it resumes from that value.
+/// Interval for writing the key TTL clock to the Raft log while any key has a TTL. After a restart, the clock resumes from that value.
 const CHECKPOINT: Duration = Duration::from_secs(30);
 /// Delay before retrying a failed write.
 const RETRY: Duration = Duration::from_secs(1);

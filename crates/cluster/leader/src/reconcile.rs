@@ -33,7 +33,7 @@ pub fn plan_member(
         MemberStatus::Left if rows.node.as_ref().is_some_and(|n| is_node_of(n, member)) => {
             return deregister(rows, own_node);
         }
-        // `Left` reaches this arm if the catalog node belongs to a different machine, and gossip does not list that machine as alive.
+        // A member that left is treated as failed if its name's catalog node has a different node ID, and so belongs to another machine.
         MemberStatus::Failed | MemberStatus::Left => failed(member, rows),
         MemberStatus::None => Vec::new(),
     };
@@ -104,7 +104,8 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
         ops.push(TxnOp::Node { verb: RowVerb::Set, node: Box::new(node) });
     }
     if member.server().is_none() {
-        // Remove a former server's `consul` service. Only a server's has `raft_version` metadata, so a client's own service is kept.
+        // Remove a former server's `consul` service. It is recognized by its `raft_version` metadata, so a user's service with that ID is
+        // kept.
         let is_server_service = |s: &NodeService| {
             s.id.as_str() == SERVER_SERVICE
                 && s.meta.as_ref().is_some_and(|meta| meta.contains_key("raft_version"))
@@ -129,7 +130,7 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
     if !passes {
         ops.push(write_check(node, status::PASSING, ALIVE));
     }
-    // Unless the node moved, the first operation is only a check-and-set guard. If there is no other operation, skip the write.
+    // Skip the write if it holds only the first operation, which is a mere check-and-set guard unless the node's address changed.
     if ops.len() == 1 && !moved { Vec::new() } else { ops }
 }
 

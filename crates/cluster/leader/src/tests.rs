@@ -145,7 +145,7 @@ fn one_bootstrap_server_never_takes_another_in() {
         member.tags.insert("bootstrap".into(), "1".into());
     }
     assert_eq!(w.at(0), []);
-    // A configured server may change its address, and a single server in bootstrap mode may rejoin.
+    // Once no other server is in bootstrap mode, the second server is added.
     w.members[0].tags.remove("bootstrap");
     assert_eq!(w.at(0), [Action::AddLearner(id(2), addr(2))]);
 }

@@ -48,7 +48,8 @@ pub(crate) fn target(candidates: &[Candidate]) -> Version {
     candidates.iter().filter(|c| c.alive).filter_map(|c| c.version).max().unwrap_or_default()
 }
 
-/// A voter with an unknown version counts as new, so that it is not demoted merely because gossip is incomplete after a restart.
+/// Whether the server runs the `target` version or later. An unknown version counts as new, so that a voter is not demoted merely because
+/// gossip is incomplete after a restart.
 fn is_new(server: &Candidate, target: Version) -> bool {
     server.version.is_none_or(|version| version >= target)
 }
@@ -58,7 +59,8 @@ fn votes_of<'a>(servers: impl Iterator<Item = &'a Candidate>) -> usize {
     servers.map(|c| c.zone.as_ref().ok_or(c.id)).collect::<BTreeSet<_>>().len()
 }
 
-/// Selects the voters. `size` is the configured minimum number of voters. With `has_vacancy`, a server is down and may rejoin.
+/// Plans the voters, replacing old servers once enough new ones are ready. `size` is the configured minimum number of voters. `has_vacancy`
+/// says that some server is down and may rejoin.
 pub(crate) fn plan(
     candidates: &[Candidate],
     leader: ServerId,
@@ -75,8 +77,8 @@ pub(crate) fn plan(
     let available = votes_of(new.iter().filter(|c| c.alive && (c.voter || c.ready)));
     // Include already demoted servers, so that the required number of new voters does not fall during the upgrade.
     let replaced = votes_of(old.iter());
-    // Tell a replacement from an in-place upgrade, in which the first three of five servers must not demote the other two. A new leader has
-    // seen no promotions, so it relies on the server count: an old and a new set, each of odd size, add up to an even number.
+    // Detect an in-place upgrade, which must demote nobody even when three of five servers are upgraded. A new leader has not seen which
+    // servers joined as non-voters, so it also uses parity. In a replacement, the old and the new set are both odd, so the total is even.
     let has_two_sets =
         (votes_of(new.iter()) + replaced).is_multiple_of(2) && !(has_vacancy && new.iter().all(|c| c.voter));
     let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_two_sets;
@@ -104,8 +106,8 @@ pub(crate) fn plan(
     (status, plan)
 }
 
-/// Withholds promotion from servers whose version differs from that of most voters. They are still promoted to replace a missing voter, so
-/// that a rolling restart does not shrink the quorum.
+/// Withholds promotion from servers whose version differs from that of most voters. Such a server is still promoted to replace a missing
+/// voter, so that a rolling restart does not reduce the number of voters.
 fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize) -> Plan {
     let mut plan = zones::plan(candidates, leader);
     // With redundancy zones, no promotion needs to be held back: a server is promoted only if its zone has no voter.

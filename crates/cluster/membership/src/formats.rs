@@ -35,8 +35,8 @@ struct ServerState {
 }
 
 impl ServerState {
-    /// Whether this server blocks writes in `format` by being too old to apply them. A server that has stopped applying the log blocks
-    /// none.
+    /// Whether this server is too old to apply writes in `format`, and so blocks them. A server that has stopped applying the log is
+    /// ignored.
     fn holds_back(&self, format: u8) -> bool {
         self.format < format && !self.stopped
     }
@@ -66,7 +66,7 @@ impl Formats {
         }
         drop(seen);
         let present = servers().filter(|m| m.status != MemberStatus::Left);
-        // With no servers, keep the last policy, so that an outage does not switch the mesh to default allow.
+        // If gossip lists no servers, keep the last default intention policy, so that an outage does not switch the mesh to default allow.
         if let Some(strict) = present.map(|m| !m.tag(STRICT_TAG).is_empty()).max() {
             self.1.send_if_modified(|before| std::mem::replace(before, strict) != strict);
         }
@@ -122,8 +122,10 @@ pub fn shown(mut member: Member) -> Member {
     member
 }
 
-/// Keeps `formats` in sync with gossip. Also gossips whether this server has stopped at a log entry that is too new for it. The returned
-/// receiver reports whether any server's default intention policy is deny.
+/// Starts a task that keeps `formats` in sync with gossip. The task also sets a gossip tag if this server has stopped at a log entry that
+/// is too new for it.
+///
+/// The returned receiver reports whether any server's default intention policy is deny.
 pub fn follow(
     settings: &Settings,
     members: &Members,

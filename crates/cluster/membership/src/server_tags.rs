@@ -17,8 +17,8 @@ fn identity(member: &Member) -> Option<Identity> {
     Identity::from_tag(member.tag(IDENTITY_TAG))
 }
 
-/// Returns the servers in `members`, except those that a quorum recovery left out. They stay excluded even while the server that ran the
-/// recovery is down.
+/// Returns the servers in `members`, except those that were dropped from the cluster by a recovery from quorum loss. They stay excluded
+/// even while the server that ran the recovery is down.
 pub(crate) fn usable(members: &[Member]) -> Vec<ServerInfo> {
     let identities: Vec<_> = members.iter().filter_map(identity).collect();
     let is_left_out =
@@ -26,7 +26,7 @@ pub(crate) fn usable(members: &[Member]) -> Vec<ServerInfo> {
     members.iter().filter(|member| !is_left_out(member)).filter_map(Member::server).collect()
 }
 
-/// Keeps this server's tags current, and passes the other servers' tags to Raft.
+/// Starts a task that keeps this server's disk and Raft identity gossip tags current, and passes the other servers' tags to Raft.
 pub(crate) fn follow(
     settings: &Settings,
     members: &Members,

@@ -57,7 +57,7 @@ pub struct Deps {
     pub net: Arc<dyn Net>,
     /// Wall time.
     pub clock: Arc<dyn WallClock>,
-    /// Seeds the jitter of retries. Secrets come from the operating system.
+    /// The seed for retry jitter. It is not used for secrets, which come from the operating system's random number generator.
     pub seed: RngSeed,
     /// Owner of the manager task.
     pub tasks: Tasks,
@@ -91,7 +91,7 @@ impl Context {
         self.deps.clock.unix_ms()
     }
 
-    /// Returns this cluster's location as reported to the peers of `partition`.
+    /// Returns the partition, datacenter and locality that this cluster reports to the peers of `partition`.
     pub fn remote(&self, partition: &Str) -> Remote {
         Remote {
             partition: if partition == DEFAULT { Str::default() } else { partition.clone() },

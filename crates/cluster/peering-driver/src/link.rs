@@ -40,7 +40,7 @@ pub(crate) struct Link {
     pub name: Str,
     pub health: Mutex<Health>,
     pub accepted: mpsc::Sender<Accepted>,
-    /// When the open stream began or last had a heartbeat.
+    /// When the current stream was opened or last received a heartbeat.
     pub alive_at: Mutex<Instant>,
     pub import_writes: Counter,
     resources_refused: Counter,

@@ -154,7 +154,8 @@ async fn establish(context: &Context, local: Peering, token: &SecretToken) -> Re
             context.submit(dial(&peering)).await?;
             exchange().await
         }
-        // Try the new token before overwriting a working peering. Store the new record first only if the gateways need its route.
+        // When renewing a working peering, try the new token before overwriting the record. If the local gateways need the new record to
+        // route to the peer, store it, try again, and roll back on failure.
         Some(working) => match exchange().await {
             Err(Failure::Network(_) | Failure::Tls(_)) if needs_route(context, working, &peering) => {
                 context.submit(dial(&peering)).await?;

@@ -143,7 +143,7 @@ impl PeerStream {
         };
         let secret = SecretToken::new(&open.stream_secret);
         let credential = authenticate(&context.store(), &open.peer_id, &secret)?;
-        // The link is missing if this server has just become leader and has not started the peering's worker yet.
+        // Report `NotLeader` if the peering has no worker yet, which happens just after this server becomes leader.
         let link = context.link(&open.peer_id).ok_or(Failure::NotLeader)?;
         if credential == Credential::Pending {
             let remote = open.remote.unwrap_or_default().into();
@@ -153,7 +153,7 @@ impl PeerStream {
             {
                 Ok(CommandResponse::Bool(true)) => {}
                 Ok(_) => return Err(Failure::StreamSecret),
-                // The peering is being deleted. The worker notifies the dialer.
+                // Accept the stream even if the peering is being deleted, so that the worker can tell the dialer.
                 Err(RequestError::Refused(_))
                     if context.store().peering(&link.id).is_some_and(|p| !p.is_live()) => {}
                 Err(error) => return Err(write_failure(error)),

@@ -124,7 +124,7 @@ impl Session<'_> {
         if self.sender.send(message).await.is_ok() {
             return Ok(());
         }
-        // If the call has ended, give the reader time to receive its status.
+        // A failed send may mean that the gRPC call has ended. Wait, so that the reading future can report the call's status instead.
         sleep(CLOSE_TIMEOUT).await;
         Err(Failure::NotReading)
     }

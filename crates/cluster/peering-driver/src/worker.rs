@@ -150,7 +150,7 @@ fn record_end(context: &Context, link: &Link, result: &Result<(), Failure>) {
     }
 }
 
-/// The inputs for dialing. A change interrupts the backoff.
+/// Everything that dialing a peer depends on. A change to any field ends the reconnect backoff early.
 #[derive(Clone, PartialEq)]
 struct Route {
     peering: Arc<Peering>,

@@ -43,9 +43,10 @@ pub fn topics(store: &Store) -> Vec<Topic> {
     topics
 }
 
-/// Returns the addresses at which peers dial this cluster: the mesh gateways' WAN addresses, or else `servers`.
+/// Returns the addresses at which peers dial this cluster: the mesh gateways' WAN addresses with `PeerThroughMeshGateways`, otherwise
+/// `servers`.
 ///
-/// Unhealthy gateways are included, because a disconnected peer gets no update when they recover.
+/// Unhealthy gateways are included, because a disconnected peer would not learn that they have recovered.
 pub fn advertised(store: &Store, servers: &[Str]) -> Vec<Str> {
     let mut addresses = match through_gateways(store) {
         true => gateways(store).iter().filter_map(|row| gateway_address(row, true)).collect(),

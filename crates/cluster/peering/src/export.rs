@@ -218,7 +218,8 @@ impl Exporter {
             };
             self.services.insert(name, service);
         }
-        // The peer removes services that are dropped from the exported list. Like Consul, also send an empty sidecar for each.
+        // Like Consul, send a sidecar without instances for each mesh service that is no longer exported. The peer removes the service
+        // itself once it is missing from the exported list.
         for (name, _) in
             previous.iter().filter(|(_, service)| service.export.in_mesh && service.sent[1].is_some())
         {
@@ -304,7 +305,8 @@ impl Exporter {
         let gateway =
             Identity::MeshGateway { partition: tenancy.partition().into(), datacenter: datacenter.into() };
         let mut ids = vec![own.clone(), SpiffeId { who: gateway, ..own }];
-        // With TCP, the mesh gateway passes TLS through, so the peer may see the certificate of a redirect's target. Add the targets' IDs.
+        // For TCP, also allow the SPIFFE IDs of the discovery chain's targets. The mesh gateway passes TLS through, so the peer sees their
+        // certificates.
         if !service_config::is_http(&chain.protocol) {
             let targets = chain.nodes.values().filter_map(|node| match node {
                 chain::Node::Resolver(resolver) => chain.targets.get(&resolver.target),

@@ -19,7 +19,7 @@ const REFUSALS_MAX: usize = 256;
 pub enum Direction {
     /// The resource was received from the peer.
     Import,
-    /// To the peer, which ACKs or NACKs it.
+    /// The resource was sent to the peer, which ACKs or NACKs it.
     Export,
     /// The resource was meant for the peer, but could not be encoded.
     Encode,

@@ -42,7 +42,7 @@ const STEP_UPDATES_MAX: usize = 1024;
 pub struct Write {
     /// The command.
     pub command: PeeringCommand,
-    /// Estimated size of its rows, in bytes.
+    /// Estimated size of the rows in this write, in bytes.
     pub bytes: usize,
 }
 
@@ -64,7 +64,7 @@ pub struct Ack {
 pub struct Step {
     /// The writes.
     pub writes: Vec<Write>,
-    /// The acknowledgements. Only service resources are batched into one step.
+    /// One ACK or NACK per resource in this step. A step has several resources only if they are services.
     pub answers: Vec<Ack>,
     /// The wire names of the exported services, if this step imports the service list.
     pub listed: Option<Vec<Str>>,
@@ -92,7 +92,8 @@ pub struct Importer {
     total: Usage,
     /// Bytes written since `usage` was last recomputed.
     written: usize,
-    /// Instance digests of large services, each with the Raft index of the matching stored rows (`None` until the write is visible).
+    /// The cached instance digests of each large service, with the Raft index of the stored rows that they describe. The index is `None`
+    /// until the write is visible.
     digests: HashMap<ServiceKey, (Digests, Option<u64>)>,
 }
 
@@ -288,7 +289,8 @@ impl Importer {
             return Err(Refusal::Invalid(format!("the peer's trust domain is {expected}, not {claimed}")));
         }
         match store.trust_bundle(&self.peering.id) {
-            // Another cluster took over the peering, so the stored sidecars still have the previous cluster's SPIFFE IDs.
+            // The trust domain changed, so another cluster took over the peering. Remove the sidecars, which have the old cluster's SPIFFE
+            // IDs.
             Some(stored) if stored.trust_domain != bundle.trust_domain => {
                 self.remove_services(store, batch, |key| key.destination().is_some());
             }

@@ -149,7 +149,7 @@ impl From<&Remote> for RemoteInfo {
 }
 
 impl From<RemoteInfo> for Remote {
-    /// Converts the peer's description of itself. The values are only displayed, so they are sanitized rather than rejected.
+    /// Converts the peer's reported partition, datacenter and locality. They are only displayed, so bad values are sanitized, not rejected.
     fn from(remote: RemoteInfo) -> Self {
         let text = |text: &str| Str::from(crate::error::excerpt(text));
         let locality = |l: Locality| record::Locality { region: text(&l.region), zone: text(&l.zone) };

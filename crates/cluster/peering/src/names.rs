@@ -62,7 +62,7 @@ pub(crate) fn wire_name(tenancy: &Tenancy, name: &str) -> Str {
     Str::from(format!("{}/{}/{name}", tenancy.partition(), tenancy.namespace()))
 }
 
-/// The name of a service in a stream's status.
+/// Formats a service name for the peering's status: `namespace/name`, or just `name` in the default namespace.
 pub(crate) fn display_name(namespace: &str, name: &str) -> Str {
     if namespace == DEFAULT { Str::new(name) } else { Str::from(format!("{namespace}/{name}")) }
 }

@@ -75,7 +75,7 @@ impl Protocol {
         kind != Kind::Addresses || !self.peer_id.is_empty()
     }
 
-    /// Builds this side's subscriptions. Send them before anything else, or the peer takes an ACK for a malformed subscription.
+    /// Builds this side's subscription requests. They must be sent first, or the peer would mistake an ACK for a malformed subscription.
     pub fn subscribe(&self) -> Vec<Message> {
         let request = |kind: Kind| Request {
             peer_id: self.peer_id.to_string(),

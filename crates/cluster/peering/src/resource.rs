@@ -118,7 +118,7 @@ pub(crate) fn decode_bundle(bytes: &[u8]) -> Result<TrustBundle, Refusal> {
     })
 }
 
-/// Checks that each root's PEM contains only certificates. One malformed block from any peer would make Envoy reject the listener.
+/// Checks that each CA root's PEM contains only certificates. A malformed block would make Envoy reject the listener that trusts the root.
 pub(crate) fn check_roots(roots: &[Str]) -> Result<(), Refusal> {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";

@@ -159,7 +159,7 @@ impl Token {
         let problem = if self.server_name.is_empty() {
             "server name value is empty"
         } else if server_trust_domain(&self.server_name).is_none() {
-            // Local mesh gateways route by this name. Requiring the peering form keeps it from matching a service's SNI.
+            // Require the peering form of the name, because local mesh gateways route by it and it must not collide with a service's SNI.
             "server name must have the form server.<datacenter>.peering.<trust domain>"
         } else if self.peer_id.is_empty() {
             "peer ID value is empty"
@@ -214,7 +214,7 @@ pub fn matches(stored: &SecretToken, presented: &SecretToken) -> bool {
 pub enum Credential {
     /// The active stream secret.
     Active,
-    /// The pending stream secret, which must be promoted.
+    /// A newly issued stream secret on its first use. The acceptor must now make it the active secret.
     Pending,
 }
 

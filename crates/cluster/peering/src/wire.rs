@@ -1,7 +1,8 @@
 //! Reads and writes protobuf fields without intermediate structs.
 //!
-//! Resources bypass generated structs for two reasons. First, decoding a repeated field can allocate a hundred times the input before any
-//! limit is checked. Second, a service is sent whole for every change, so copying its rows would dominate the latency.
+//! Peering resources avoid generated structs for two reasons. First, decoding a repeated field can allocate a hundred times the input's
+//! size before any limit is checked. Second, every change resends the whole service, so copying its rows into structs would dominate the
+//! latency.
 
 use crate::error::Refusal;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};

@@ -188,7 +188,7 @@ impl Access {
         let changed = [index(AclTopic::Tokens), policies, roles, namespaces];
         let key = if secret.is_empty() { ANONYMOUS_SECRET } else { secret };
         let shard = self.shard(key);
-        // `peek` makes eviction FIFO: updating the LRU order on every request would cost more than the extra misses.
+        // Use `peek`, which makes eviction FIFO. Updating the LRU order on every request would cost more than the extra cache misses.
         if let Some(cached) = shard.lock().peek(key)
             && cached.changed == changed
             && !(cached.expires && cached.token.is_expired(now_ms))

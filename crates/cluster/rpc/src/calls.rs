@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::oneshot, time::Instant};
 use types::RequestError;
 
-/// Transfer rate, in bytes per second, assumed for timeouts when the server is too old to acknowledge received bytes.
+/// The link speed, in bytes per second, that timeouts assume if the server is too old to acknowledge the bytes that it receives.
 const ASSUMED_RATE: f64 = 64_000.0;
 
 /// The longest time that a call may go without progress. Progress is any delivery of request or response bytes, either on this connection
@@ -116,8 +116,8 @@ impl Calls {
         }
     }
 
-    /// Returns a call's deadline. If the peer sends no acknowledgements, adds the estimated transfer time of the large requests in
-    /// flight.
+    /// Returns a call's deadline. If the peer does not acknowledge received bytes, the deadline is extended by the estimated transfer time
+    /// of the large requests in flight.
     pub(crate) fn deadline(&self, id: u64, timeout: IdleTimeout, is_acknowledged: bool) -> Instant {
         let since = self.waiting.get(&id).and_then(|call| call.advanced_at).unwrap_or(timeout.since);
         let unobserved = if is_acknowledged { 0 } else { self.large_bytes };

@@ -68,7 +68,7 @@ impl Sender {
 /// Which server handles a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Responder {
-    /// Only the server that receives the request.
+    /// The server that receives the request must answer it itself.
     This,
     /// Any server of the datacenter can answer the request.
     Any,
@@ -140,7 +140,7 @@ impl Facts {
             // Wait longer than the hold timeout, after which the server itself reports that there is no leader.
             Wait::Hold => config.hold + config.hold / 8,
             Wait::Commit => config.hold.max(WRITE_TIMEOUT),
-            // The server adds up to a sixteenth of the wait as jitter.
+            // Allow for jitter, of which the server adds up to a sixteenth of the wait.
             Wait::Change(longest) => {
                 let wait = config.wait(longest);
                 wait + wait / 8 + config.hold
@@ -148,8 +148,8 @@ impl Facts {
         }
     }
 
-    /// Returns how long a server waits for another datacenter. It gives up before its client agent does, so that the client does not mark
-    /// this server as failed.
+    /// Returns a server's timeout for a request to another datacenter. It is meant to expire before the calling client agent's timeout,
+    /// so that the client does not mark this server as failed. For a non-repeatable request with `Wait::Hold`, it expires later.
     pub(crate) fn remote_timeout(&self, config: &ServiceConfig) -> Duration {
         match self.wait {
             Wait::Change(longest) => {
@@ -228,7 +228,8 @@ impl Body {
                 self_routing: true,
                 ..counted(Load::Read, of(Sender::Agent, Any, Needs::One(Resource::Acl, Level::Write)))
             },
-            // Each chunk is served only once. Authorization happens at `SnapshotOpen`, which returns the ID.
+            // This is not retried, because each chunk is served once. It needs no permission, because only an authorized `SnapshotOpen`
+            // returns the stream ID.
             Self::SnapshotNext { .. } => once(of(Sender::Agent, This, Needs::Open)),
             Self::Formats { .. } => {
                 counted(Load::Read, of(Sender::Agent, Any, Needs::One(Resource::Operator, Level::Read)))

@@ -25,7 +25,8 @@ pub struct Follower {
 pub struct Update {
     /// The full response, even if it is unchanged.
     pub response: QueryResponse,
-    /// Whether the index changed. If `false`, either the wait timed out, or the result changed because the token's permissions did.
+    /// Whether the index changed. If `false`, the result may still differ, because a change in the token's permissions leaves the index as
+    /// it is.
     pub changed: bool,
 }
 

@@ -25,7 +25,8 @@ pub(crate) async fn watch(conn: Weak<Conn>) -> bool {
             continue;
         }
         silent += 1;
-        // A new request also marks the connection as in use. Raft cancels its requests early, so its connections rarely have one pending.
+        // Ping if the connection is in use: a request is pending or was sent recently. Raft cancels requests early, so it rarely has one
+        // pending.
         if conn.is_waiting() || conn.requests() != requests || silent >= IDLE_INTERVALS {
             if !ping(&conn).await && conn.last_heard() == received {
                 conn.close();
@@ -39,7 +40,7 @@ pub(crate) async fn watch(conn: Weak<Conn>) -> bool {
 /// Returns whether a ping completes before the timeout.
 async fn ping(conn: &Conn) -> bool {
     let mut call = Box::pin(conn.call(&Request::Datacenters));
-    // Wait in one-second steps, so that a long pause of this process counts as only one second.
+    // Wait in one-second steps, so that a long stall of this process uses up only one second of the timeout.
     for _ in 0..TIMEOUT_SECONDS {
         if timeout(Duration::from_secs(1), &mut call).await.is_ok() {
             return true;

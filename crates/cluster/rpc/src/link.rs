@@ -22,7 +22,7 @@ const WRITE_GATHER_BYTES: usize = 256 << 10;
 /// How large messages are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Framing {
-    /// The client has asked whether the server supports fragments. Large messages wait for the reply.
+    /// The client has asked whether the server supports message fragmentation. Large messages are held until the server replies.
     Offered,
     /// Large messages are split into fragments.
     Fragments,
@@ -39,7 +39,7 @@ enum Job {
 
 struct State {
     framing: Framing,
-    /// The queued large messages. A client's pending calls, or a server's limit on in-flight requests, bound their number.
+    /// The queued large messages. Their number is bounded by a client's pending calls, or by a server's limit on in-flight requests.
     large: Outgoing,
     /// The IDs of large messages that were cancelled after some of their fragments had been sent.
     abandoned: Vec<u64>,
@@ -119,7 +119,7 @@ impl Link {
         }
     }
 
-    /// On the server: accepts the fragmentation offer by acknowledging zero fragments.
+    /// On the server: enables message fragmentation, which the client has asked for. The reply is an acknowledgement of zero fragments.
     pub(crate) fn accept_offer(&self) {
         self.change(|state| {
             state.framing = Framing::Fragments;

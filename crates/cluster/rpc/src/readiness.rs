@@ -1,4 +1,4 @@
-//! Tracks whether a server is initialized. Until it is, it reports no leader, because clients take a leader as a sign of readiness.
+//! Tracks whether a server is initialized. An uninitialized server reports no leader, because clients treat a known leader as readiness.
 
 use tokio::sync::watch;
 

@@ -94,8 +94,8 @@ pub struct AutopilotReport {
     pub servers: Vec<ServerReport>,
     /// The redundancy zones; empty if none are configured.
     pub zones: Vec<ZoneReport>,
-    /// The state of the automated upgrade; `None` if idle with default settings. This struct's wire format is frozen, so the field is sent
-    /// in [`Response::AutopilotUpgrade`](crate::message::Response::AutopilotUpgrade).
+    /// The state of the automated upgrade; `None` if idle with default settings. This struct's encoding cannot change, so the field is sent
+    /// separately, in [`Response::AutopilotUpgrade`](crate::message::Response::AutopilotUpgrade).
     #[serde(skip)]
     pub upgrade: Option<UpgradeReport>,
 }

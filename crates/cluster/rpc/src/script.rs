@@ -16,8 +16,8 @@ struct State {
     requests: Vec<(Duration, u64)>,
 }
 
-/// A mock reader that returns scripted responses in order. A response whose index equals the query's `min_index` arrives after the wait
-/// time, and any other immediately. Once the script is exhausted, queries block forever.
+/// A mock reader that returns scripted responses in order. If a response's index equals the query's `min_index`, the query first blocks for
+/// its wait time. Once the responses run out, queries block forever.
 pub struct Script {
     begun: Instant,
     lines: usize,

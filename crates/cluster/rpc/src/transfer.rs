@@ -1,6 +1,6 @@
 //! Splits large messages into fragments, so that they delay no other message and their progress is known. This module does no I/O.
 //!
-//! A socket accepts megabytes long before it delivers them, so the receiver acknowledges each delivery. The sender limits the
+//! The receiver acknowledges fragments, because a socket accepts megabytes long before it delivers them. The sender limits the
 //! unacknowledged bytes to what the link can carry in a short time ([`window`]).
 
 mod incoming;

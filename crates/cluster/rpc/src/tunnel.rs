@@ -10,7 +10,7 @@ use tokio::{io::AsyncReadExt as _, time::Instant};
 pub struct Tunnel {
     /// The tunnel's byte stream.
     pub stream: Box<dyn Stream>,
-    /// When to reconnect through a preferred gateway. Requests in flight may finish later.
+    /// When to replace this tunnel with one through a preferred gateway. Requests in flight may still finish on this tunnel.
     pub until: Option<Instant>,
     /// A guard that is dropped when the tunnel closes.
     pub held: Option<Box<dyn Any + Send>>,

@@ -83,7 +83,7 @@ fn own_user() -> io::Result<String> {
         check(OpenProcessToken(GetCurrentProcess(), TOKEN_QUERY, &raw mut token))?;
         OwnedHandle::from_raw_handle(token)
     };
-    // The SID, at most 68 bytes, is stored after the first element.
+    // Allocate extra elements, because Windows stores the SID (at most 68 bytes) after the `TOKEN_USER` structure.
     let mut user = [TOKEN_USER::default(); 8];
     let mut size = size_of_val(&user) as u32;
     // SAFETY: the size passed is the buffer's size, and the buffer outlives every use of the SID that it holds.
@@ -170,7 +170,7 @@ fn descriptor_of(path: &U16CStr) -> io::Result<Allocated> {
     Ok(found)
 }
 
-/// The owner of a file, unless that is this user, the system or the administrators.
+/// Returns the SID of a file's owner, or `None` if the owner is trusted: this user, SYSTEM or the Administrators group.
 pub(super) fn untrusted_owner(path: &Path) -> io::Result<Option<String>> {
     const SYSTEM: &str = "S-1-5-18";
     const ADMINISTRATORS: &str = "S-1-5-32-544";

@@ -47,7 +47,7 @@ pub fn override_umask(file: &File, mode: u32) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(mode))
 }
 
-/// Creates a named pipe for this user.
+/// Creates a FIFO that only this user can read and write.
 pub fn create_fifo(path: &Path) -> io::Result<()> {
     use nix::sys::stat::Mode;
     Ok(nix::unistd::mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR)?)

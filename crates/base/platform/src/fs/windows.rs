@@ -29,7 +29,7 @@ fn is_one_of(error: &io::Error, codes: &[u32]) -> bool {
 pub fn create(path: impl AsRef<Path>, existing: Existing, mode: u32) -> io::Result<File> {
     let path = path.as_ref();
     if path.file_name().is_some_and(|name| name.as_encoded_bytes().contains(&b':')) {
-        // Such a name would refer to an alternate data stream of another file.
+        // On NTFS, a name with a colon refers to an alternate data stream of another file.
         return Err(io::Error::new(ErrorKind::InvalidFilename, "a file name cannot have a colon on Windows"));
     }
     if !is_private(mode) {
@@ -63,7 +63,8 @@ pub fn create_dirs(path: &Path, mode: u32) -> io::Result<()> {
     acl::create_dir(path).or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })
 }
 
-/// Creates a private directory, or protects an existing one: by default, every user can add files below `C:\` and `ProgramData`.
+/// Creates the data directory with a private ACL, or restricts the ACL of an existing one. This is needed because by default every user can
+/// add files below `C:\` and `ProgramData`.
 pub fn create_data_dir(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
         // Check the owner, because another user may have created the directory in the meantime.
@@ -89,7 +90,8 @@ pub fn create_data_dir(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Rejects an untrusted owner, who can always change the ACL and may have planted a script check.
+/// Fails if `path` is owned by an untrusted account. A file's owner can always change its ACL, and so could make the agent run commands by
+/// writing a script check definition into the data directory.
 fn check_owner(path: &Path) -> io::Result<()> {
     let Some(owner) = acl::untrusted_owner(path)? else { return Ok(()) };
     let path = path.display();
@@ -166,7 +168,7 @@ pub fn is_executable(file: &Metadata) -> bool {
     file.is_file()
 }
 
-/// Whether the file is a Unix socket that this program could use.
+/// Always returns `false`, because Unix sockets are not supported on Windows.
 pub fn is_socket(_file: &Metadata) -> bool {
     false
 }

@@ -22,7 +22,7 @@ pub fn addresses() -> Vec<Address> {
     let mut all = list();
     let default = cfg_select! {
         target_os = "linux" => { super::routes::default_route_interface() }
-        // These addresses are reserved for documentation, so only a default route covers them.
+        // Probe with addresses that are reserved for documentation, because only a default route covers them.
         _ => { ["203.0.113.1", "2001:db8::1"].iter().find_map(|ip| interface_towards(ip.parse().ok()?, &all)) }
     };
     for address in &mut all {

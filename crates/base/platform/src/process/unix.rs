@@ -144,9 +144,10 @@ impl Group {
         };
     }
 
-    /// Sends SIGTERM, and SIGKILL after `grace`. It waits for the whole group, because a shell exits before the programs that it started.
+    /// Sends SIGTERM to the process group, then SIGKILL if any member is still running after `grace`. Waiting for the child alone is not
+    /// enough, because a shell exits before the programs that it started.
     pub async fn terminate(&mut self, grace: Duration) {
-        // Become a subreaper, or orphaned zombies would stay in the process group. A failure here only prolongs the wait.
+        // Become a subreaper so that we can reap orphans, whose zombies would keep the group alive. A failure only prolongs the wait.
         #[cfg(target_os = "linux")]
         let _ = sys::set_child_subreaper(Some(sys::getpid()));
         self.stop(Signal::Terminate);
@@ -159,7 +160,7 @@ impl Group {
     }
 
     async fn wait_for_all(&mut self) {
-        // A later `wait` still returns the exit status.
+        // The exit status can be discarded here, because a later `wait` returns it again.
         let _ = self.wait().await;
         let Some(group) = self.group else { return };
         while sys::test_kill_process_group(group).is_ok() {
@@ -170,8 +171,8 @@ impl Group {
     }
 }
 
-/// Kills a child if this process dies without cleaning up, as on SIGKILL. The watchdog waits for EOF on a pipe from this process.
-/// Unlike a parent-death signal, it can kill the whole process group.
+/// A helper process that kills our child if we die without cleaning up, as on SIGKILL. It detects our death as EOF on a pipe. Unlike a
+/// parent-death signal, it can kill the child's whole process group.
 #[derive(Debug)]
 struct Watchdog(std::process::Child);
 

@@ -83,7 +83,7 @@ pub fn raise_open_files(_wanted: u64) -> Option<u64> {
     None
 }
 
-/// Uses a named pipe: reading an anonymous pipe would block a thread for as long as any process keeps it open.
+/// Creates a pipe for a child's output. It is a named pipe, because reading an anonymous one blocks a thread until every writer closes it.
 pub(super) async fn pipe() -> io::Result<(Output, File)> {
     let name = format!(r"\\.\pipe\praetor-{:032x}", rand::random::<u128>());
     let reader = ServerOptions::new()
@@ -146,7 +146,7 @@ impl Group {
     /// Kills the group immediately, and waits up to `grace` for its processes to exit.
     pub async fn terminate(&mut self, grace: Duration) {
         self.kill();
-        // A later `wait` still returns the exit status.
+        // The exit status can be discarded here, because a later `wait` returns it again.
         let _ = tokio::time::timeout(grace, self.0.wait()).await;
     }
 }

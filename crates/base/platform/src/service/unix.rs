@@ -8,7 +8,7 @@ pub fn run(_may_be_service: bool, main: fn() -> i32) -> i32 {
     main()
 }
 
-/// Does nothing: only the Windows service manager waits for this report.
+/// Does nothing, because only the Windows service manager needs this call to learn that the service has started.
 pub fn report_started() {}
 
 /// Does nothing: the service manager reads stdout and stderr.

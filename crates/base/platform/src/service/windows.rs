@@ -30,7 +30,7 @@ use windows_sys::Win32::System::EventLog::{
 
 /// Windows ignores this name for a service that runs in its own process, so users may register the service under any name.
 const NAME: &str = "praetor";
-/// The stack size of the main thread on Linux. On Windows it is only 1 or 2 MiB.
+/// Stack size of the thread that runs `main`. It matches Linux's main thread, because Windows provides only 1 or 2 MiB.
 const STACK_BYTES: usize = 8 << 20;
 /// How long Windows should wait for a start or a stop.
 const WAIT_HINT: Duration = Duration::from_secs(120);
@@ -51,7 +51,7 @@ pub(crate) fn is_service() -> bool {
 /// Runs the program, as a service if Windows has started it as one. Returns its exit status.
 pub fn run(may_be_service: bool, main: fn() -> i32) -> i32 {
     MAIN.get_or_init(|| main);
-    // Check first: outside a service, starting the dispatcher fails, but it can take ten seconds to do so.
+    // Start the service dispatcher only if this looks like a service. In any other process it can take ten seconds to fail.
     if may_be_service && looks_like_service() && service_dispatcher::start(NAME, service_main).is_ok() {
         return 0;
     }

@@ -20,7 +20,7 @@ impl Signals {
         if wanted.contains(&Signal::Interrupt) {
             signals.interrupt = Some((windows::ctrl_c()?, windows::ctrl_break()?));
         }
-        // A service would be notified of a shutdown twice, and the second signal would abort the graceful exit.
+        // A service ignores console events. It would otherwise see a shutdown twice, and the second signal would abort the graceful exit.
         if wanted.contains(&Signal::Terminate) && !is_service() {
             signals.terminate = Some((windows::ctrl_close()?, windows::ctrl_shutdown()?));
         }

@@ -24,7 +24,7 @@ pub fn enable_keepalive(socket: &impl AsSocket) -> io::Result<()> {
     set_keepalive(socket, &KEEPALIVE, Some(PROBES))
 }
 
-/// Enables keepalive. Windows Server 2016 always sends ten probes.
+/// Enables TCP keepalive. `probes` has no effect on Windows Server 2016, which always sends ten probes.
 pub fn set_keepalive(socket: &impl AsSocket, times: &TcpKeepalive, probes: Option<u32>) -> io::Result<()> {
     let socket = SockRef::from(socket);
     let Some(probes) = probes else { return socket.set_tcp_keepalive(times) };

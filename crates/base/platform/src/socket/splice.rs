@@ -17,7 +17,7 @@ impl Pipe {
             target_os = "linux" => {
                 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
                 let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-                // The kernel may cap this user's pipes at the default size, which only reduces throughput.
+                // Ignore errors: the kernel may cap this user's pipes at the default size, which only reduces throughput.
                 let _ = fcntl_setpipe_size(&writer, bytes);
                 Ok(Self { reader: reader.into(), writer: writer.into() })
             }

@@ -34,7 +34,7 @@ impl Dialect {
         Self::Dogstatsd { tags: tags.iter().map(|tag| sanitize_tag(tag) + ",").collect() }
     }
 
-    /// Returns the name and the suffix for the lines of a series.
+    /// Returns the metric name that starts each line of a series, and the DogStatsD tags (if any) that end each line.
     fn frame(&self, event: &Event<'_>) -> (String, String) {
         match self {
             Self::Statsd | Self::Statsite => {

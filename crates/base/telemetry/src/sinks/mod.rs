@@ -1,7 +1,7 @@
-//! Metrics for statsd, statsite and dogstatsd.
+//! Sends metrics to statsd, statsite and DogStatsD.
 //!
-//! Updates are flushed to each sink once a second. Unsent updates are aggregated, so a long outage loses only the gauge values of
-//! that period, and recording a metric never waits for a sink. [`line`] encodes, `link` sends, and this module schedules.
+//! Updates are flushed to each sink once a second, so recording a metric never waits for a sink. Unsent updates are aggregated, so a long
+//! outage loses only intermediate gauge values. The [`line`] module encodes the updates, and the `link` module sends them.
 
 mod line;
 mod link;

@@ -87,7 +87,7 @@ pub const TEMPLATES: [Template; 6] = [
     },
 ];
 
-/// An invalid `name` variable. This error's text follows the template name in the message to the client.
+/// The error for an invalid `name` variable in a templated policy. The message to the client prefixes it with the template's name.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{kind} identity {name:?} has an invalid name. {IDENTITY_NAMES}")]
 pub struct InvalidIdentityName {

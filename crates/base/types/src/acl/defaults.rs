@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 const POLICIES: &str = "PolicyDefaults";
 const ROLES: &str = "RoleDefaults";
 
-/// The `ACLs` field of a namespace. Its links refer to the `default` namespace of the same partition.
+/// The `ACLs` field of a namespace. The linked policies and roles are in the `default` namespace of the same partition.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct NamespaceDefaults {
     /// The policies that apply to every token of the namespace (`PolicyDefaults`).
@@ -78,7 +78,7 @@ impl Resolved {
     }
 }
 
-/// The items of a list. HCL yields either one block or a list of them.
+/// Returns the items of a list. A single value counts as a one-element list, because HCL may yield a lone block.
 fn items(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],

@@ -134,7 +134,7 @@ pub(crate) trait Added {
     }
     /// Whether any tagged field is set, not counting nested records.
     fn has_tags(&self) -> bool;
-    /// Returns the reader requirements of the tagged fields, including those of nested records.
+    /// Returns the format support needed to decode this record's tagged fields, including those of nested records.
     fn needs(&self) -> Needs;
     /// Writes the known tagged fields, and returns the unknown ones.
     fn write_tags(&self, out: &mut Tags) -> Result<&Unknown, CodecError>;
@@ -143,7 +143,7 @@ pub(crate) trait Added {
     fn set_unknown(&mut self, unknown: Unknown);
 }
 
-/// Packs added fields into frozen fields, for formats 1 to 3, which have no tags.
+/// Embeds ("packs") a record's added fields in its original fields, because formats 1 to 3 cannot encode tagged fields.
 pub(crate) trait Packed: Sized {
     /// Returns a copy with the added fields packed into the frozen ones, or `None` if nothing needs packing.
     #[inline]

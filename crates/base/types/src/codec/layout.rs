@@ -13,7 +13,7 @@ pub(super) enum Layout {
     Positional,
     /// Like `Positional`, but silently omits fields that cannot be represented.
     Lossy,
-    /// Frozen fields, followed by the tagged fields introduced in formats up to `up_to`.
+    /// A record's original fields by position, followed by the tagged fields that format version `up_to` supports.
     Tagged { up_to: u8 },
 }
 
@@ -22,7 +22,7 @@ impl Layout {
     pub(super) const WHOLE: Self = Self::Tagged { up_to: u8::MAX };
 }
 
-/// A field that no reader may ignore.
+/// A tagged field that restricts access, so an agent that does not understand it must not ignore it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Critical {
     /// The format version that introduced the field.
@@ -69,7 +69,7 @@ pub(crate) fn is_tagged() -> bool {
     matches!(current(), Layout::Tagged { .. })
 }
 
-/// Adds to the reader requirements of the current message.
+/// Records that decoding the current message also needs the format support in `more`.
 pub(super) fn note(more: Needs) {
     let Needs { format, critical, unknown } = NEEDS.get();
     NEEDS.set(Needs {
@@ -106,8 +106,8 @@ pub(super) fn scoped<R>(layout: Layout, work: impl FnOnce() -> R) -> (R, Needs) 
     (result, NEEDS.get())
 }
 
-/// Runs `serialize` in the oldest layout that can represent the value. Also returns the format that the result needs, at least `format`. If
-/// the positional layout is insufficient, `serialize` runs a second time with tags.
+/// Runs `serialize` in the positional layout if `format` allows it, and in the tagged layout if that is insufficient. Returns the result
+/// and the format version needed to read it, which is at least `format`.
 pub fn lowest<R>(format: u8, mut serialize: impl FnMut() -> R) -> (R, u8) {
     let mut layout = if format < TAGGED { Layout::Positional } else { Layout::WHOLE };
     loop {

@@ -1,7 +1,7 @@
-//! The list of tagged fields that follows the frozen fields of a record.
+//! The list of tagged fields that follows a record's original, positionally encoded fields.
 //!
-//! An item is a key and a value. The key is twice the tag, plus one if the field is critical. The value is the field's binary form, as
-//! bytes. Tags ascend, and a field with its default value has no item.
+//! Each item is a key and a value. The key is twice the tag, plus one if the field is critical. The value is the encoded field, as bytes.
+//! Items are sorted by tag, and a field with its default value is omitted.
 
 use super::{
     CodecError,

@@ -39,7 +39,7 @@ pub(super) const fn global(format: u8) -> Facts {
     Facts { global: true, ..local(format) }
 }
 
-/// A config entry write. Most kinds are global.
+/// The facts of a command that writes a config entry. It is applied in the primary datacenter if the entry's kind is replicated.
 pub(super) const fn of_entry(kind: EntryKind, format: u8) -> Facts {
     Facts { global: kind.is_shared(), ..local(format) }
 }

@@ -5,7 +5,7 @@ use crate::names::{Opaque, Str};
 use std::collections::BTreeSet;
 
 impl EntryBody {
-    /// Tightens the entry for an older agent that ignores the added fields, so that the agent admits no caller that the full entry denies.
+    /// Makes the entry safe for an older agent that ignores the added fields: the agent must not admit a caller that the full entry denies.
     pub fn restrict_to_released_fields(&mut self) {
         match self {
             Self::ServiceIntentions(b) => {

@@ -11,10 +11,10 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const ALL_NAMESPACES_PRECEDENCE: i64 = 3;
 
 impl ConfigEntry {
-    /// Whether this is the normalized `*/*` intentions entry of its partition.
+    /// Whether this is its partition's normalized `service-intentions` entry for the destination `*/*`.
     ///
-    /// Releases before format 4 logged `*/*` writes with higher precedences, then rejected them on apply. The precedence check excludes
-    /// those writes, so that replaying the log still rejects them.
+    /// Releases before format 4 wrote `*/*` entries with higher precedences to the Raft log, then rejected them on apply. Such entries must
+    /// not match here, so that replaying the log still rejects them.
     pub fn is_for_all_namespaces(&self) -> bool {
         let EntryBody::ServiceIntentions(body) = &self.body else { return false };
         self.name == ANY

@@ -229,7 +229,7 @@ record!(
         filters: HttpFilters = "Filters" keep,
         response_filters: HttpResponseFilters = "ResponseFilters" keep,
     } added {
-        /// Selects a named port by the number that a client in the mesh dials.
+        /// Selects a named port of the backend, by the port number that a transparent proxy would dial.
         port: u32 = "Port" praetor => critical(1, format = 4),
     }
 );
@@ -317,7 +317,7 @@ record!(
     }
 );
 record!(
-    /// A certificate and its key: PEM, or names of files.
+    /// A certificate and its private key, given either inline as PEM or as file paths.
     Certificate {
         certificate: Str = "Certificate" keep,
         private_key: Str = "PrivateKey" | "private_key" keep,

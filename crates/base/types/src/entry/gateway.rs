@@ -25,7 +25,7 @@ record!(
     }
 );
 record!(
-    /// TLS of one service of a listener.
+    /// The TLS settings of one service on an ingress gateway listener.
     GatewayServiceTls {
         sds: Option<GatewaySds> = "SDS" omit,
     }

@@ -9,7 +9,7 @@ use crate::{
 };
 
 record!(
-    /// A claim that a token must hold.
+    /// A claim that a JWT must contain.
     ClaimVerification {
         path: Vec<Str> = "Path" keep,
         value: Str = "Value" keep,
@@ -152,8 +152,8 @@ record!(
     } added {
         /// Whether the client submitted the entry as a dry run, in which case its `Sources` are stored in `dry_run_sources`.
         dry_run: bool = "DryRun" | "dry_run" praetor => packed(1),
-        /// Sources whose decisions are reported in metrics but not enforced. The dry run overlays them on `sources`, replacing any source
-        /// of the same name.
+        /// Sources whose decisions are reported in metrics but not enforced. They are evaluated together with `sources`, and override a
+        /// source of the same name.
         dry_run_sources: Vec<IntentionSource> = "DryRunSources" | "dry_run_sources" praetor => packed(2),
     }
 );

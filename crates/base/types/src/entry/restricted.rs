@@ -8,7 +8,8 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The `Meta` key that marks a restricted entry. It exceeds the key length limit, so that no release lets a client write the entry back.
+/// The `Meta` key that marks an entry as reduced for an older agent. It is longer than keys may be, so every release rejects a client's
+/// attempt to write the reduced entry back.
 const RESTRICTED_KEY: &str = "praetor: this entry is shown without the fields of a later release. Upgrade the agent, or send the \
     request to an upgraded one, to read or change the whole entry";
 
@@ -23,8 +24,8 @@ impl ConfigEntry {
         self.meta.insert(Str::new_static(RESTRICTED_KEY), format!("format {format}").into());
     }
 
-    /// Returns the minimum format for an API gateway whose listeners share a port but differ in hostname or TLS passthrough. Older agents
-    /// can decode such an entry, but apply one listener's settings to the whole port and could skip another's `ClientCA`.
+    /// Returns the format version needed to serve an API gateway whose listeners share a port but differ in hostname or TLS passthrough, or
+    /// `None` for any other entry. Older agents apply one listener's settings to the whole port, and so could skip another's `ClientCA`.
     pub fn enforcing_format(&self) -> Option<u8> {
         let EntryBody::ApiGateway(body) = &self.body else { return None };
         let mut ports = BTreeMap::new();
@@ -35,8 +36,8 @@ impl ConfigEntry {
         is_mixed.then_some(5)
     }
 
-    /// Returns the entry without the fields that format `reader` lacks. If a removed field is critical, the result denies all callers.
-    /// Returns `None` if no restriction is needed, or if the kind has no restricted form.
+    /// Returns a copy without the fields that an agent at format version `reader` does not know. If a removed field restricts access, the
+    /// copy denies all callers. Returns `None` if the entry can be sent as it is, or if its kind cannot express such a denial.
     pub fn restricted_for(&self, reader: u8) -> Option<Self> {
         let needs = codec::needs(self);
         let enforcing = self.enforcing_format().unwrap_or(FIRST);
@@ -189,7 +190,8 @@ mod tests {
         assert_eq!(origins, ["all", "", "west", "shop"]);
     }
 
-    /// Each kind with a critical field needs an arm in `close`. Otherwise encoding fails, and an older agent's proxy keeps stale rules.
+    /// `close` must handle every entry kind that has a critical field. Otherwise the entry cannot be encoded for an older agent, whose
+    /// proxies would keep stale rules.
     #[test]
     fn every_declared_field_has_a_form_for_every_older_agent() {
         for kind in EntryKind::ALL {

@@ -190,7 +190,7 @@ record!(
         prioritize_by_locality: Option<PrioritizeByLocality> = "PrioritizeByLocality" | "prioritize_by_locality" omit,
     } added {
         route_defaults: Option<RouteDefaults> = "RouteDefaults" | "route_defaults" praetor => packed(1),
-        /// Defaults for the policy blocks that a destination's resolver does not set.
+        /// The default traffic policy of destinations. Each block applies unless the destination's `service-resolver` sets it.
         destination_defaults: Option<Box<DestinationPolicy>> = "DestinationDefaults" | "destination_defaults" praetor => packed(2),
         tracing: Option<Tracing> = "Tracing" praetor => packed(3),
     }

@@ -1,4 +1,4 @@
-//! Traffic policy: what a route does to a request, and how a destination is called.
+//! Traffic policy: per-route settings such as retries and faults, and per-upstream settings such as connection limits.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{Decimal, LoadBalancer, Span, fields::record};
@@ -155,7 +155,8 @@ record!(
         max_concurrent_streams: u32 = "MaxConcurrentStreams" | "max_concurrent_streams" omit,
         idle_timeout: Span = "IdleTimeout" | "idle_timeout" omit,
         max_connection_duration: Span = "MaxConnectionDuration" | "max_connection_duration" omit,
-        /// Removes Envoy's default from each of the first four limits above, so that an unset limit means unlimited.
+        /// Whether an unset `MaxConnections`, `MaxPendingRequests`, `MaxConcurrentRequests` or `MaxRetries` means unlimited instead of
+        /// Envoy's default.
         unlimited: bool = "Unlimited" omit,
     }
 );

@@ -120,7 +120,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Reports an unknown key, unless its value is unset.
+    /// Reports an unknown key, unless its value is empty, such as `null`, `false` or `""`.
     pub fn unknown_key(&mut self, key: &str, value: &Json) {
         if crate::unknown_fields::is_ignored(value) {
             return;
@@ -349,7 +349,7 @@ impl Value for Decimal {
 
 #[allow(clippy::cast_possible_truncation, reason = "within the limit")]
 fn scaled(v: f64, scale: f64) -> i64 {
-    // Larger values are invalid anyway, and below this limit an `f64` still resolves every decimal step.
+    // Clamp to a range in which `f64` represents every integer exactly. Values outside it are invalid anyway.
     const LIMIT: f64 = 1e12;
     (v * scale).round().clamp(-LIMIT, LIMIT) as i64
 }
@@ -602,7 +602,7 @@ pub(super) fn is_field(key: &str, name: &str, aliases: &[&str]) -> bool {
     key.eq_ignore_ascii_case(name) || aliases.iter().any(|a| key.eq_ignore_ascii_case(a))
 }
 
-/// Writes an added field, if it is set and the sink wants it.
+/// Writes a field from a record's `added` section, unless the field is empty or the sink declines it.
 pub(super) fn show_added(out: &mut dyn Sink, name: &'static str, origin: Origin, value: &impl Value) {
     if !value.is_zero() && out.added(name, origin) {
         out.key(name);

@@ -1,5 +1,5 @@
-//! Formats 1 to 3 store the Vault credential in the CA's private key field. The configured provider tells whether the field holds a key or
-//! a credential.
+//! Formats 1 to 3 store the Vault credential in the CA's private key field. The configured CA provider determines whether that field holds
+//! a key or a credential.
 
 use crate::{
     SecretToken, Str,

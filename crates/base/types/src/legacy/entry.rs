@@ -1,5 +1,5 @@
-//! A config entry with an added field is stored twice: as a fallback that agents of formats 1 and 2 can serve safely, and in full, as
-//! JSON in its `Meta`.
+//! Formats 1 to 3 store the body of a config entry twice if it uses a field that was added later. The entry's own fields hold a fallback
+//! that agents of formats 1 and 2 can serve safely. Its `Meta` holds the full body as JSON.
 
 use crate::{
     codec::{CodecError, Packed},
@@ -8,8 +8,8 @@ use crate::{
 };
 use serde_json::Value as Json;
 
-/// The `Meta` key that holds the full body. Only older agents show it to clients. It is deliberately longer than the key length limit: no
-/// user key can collide with it, and an older agent rejects any write that includes it.
+/// The `Meta` key that holds the entry's full body as JSON. Only older agents show it to clients. It deliberately exceeds the key length
+/// limit, so that no user key collides with it and older agents reject writes that include it.
 const FULL_BODY_KEY: &str = "praetor: this entry has fields that this agent does not understand. Upgrade the agent, or \
     send the request to an upgraded one, to read or change the entry";
 

@@ -1,4 +1,4 @@
-//! Export resources are JSON in the `Meta` of the partition's `exported-services` entry, split over numbered keys.
+//! Format 3 stores export resources as JSON in the `Meta` of the partition's `exported-services` entry, split over numbered keys.
 
 use crate::{
     Str,
@@ -104,7 +104,7 @@ pub(crate) fn insert(meta: &mut Map, resources: &[Arc<ExportResource>]) -> bool 
     false
 }
 
-/// Stores an explicit empty resource list in an entry without resource keys. Format 3 writes no key for an empty list.
+/// Embeds an empty resource list in the entry's `Meta`. Format 3 writes no key for an empty list, which looks the same as having no list.
 pub fn insert_empty(entry: &mut ConfigEntry) {
     entry.meta.insert(format!("{KEY_PREFIX}0").into(), Str::new_static("[]"));
 }

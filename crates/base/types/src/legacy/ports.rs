@@ -1,6 +1,7 @@
-//! A named port is the tagged address `consul-port:POSITION:NAME`, followed by `:default` for the default port.
+//! Formats 1 to 3 store a named port as the tagged address `consul-port:POSITION:NAME`. The default port has the suffix `:default`.
 //!
-//! Agents of formats 1 and 2 show these addresses, so clients may write them back. Peers exchange ports in this form too.
+//! Agents of formats 1 and 2 return these addresses in API responses, so clients may write them back. Cluster peers also exchange ports in
+//! this form.
 
 use crate::{
     Str,

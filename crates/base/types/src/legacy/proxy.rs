@@ -1,6 +1,6 @@
-//! A sidecar's `LocalServicePorts` and an upstream's `DestinationPort` are packed into reserved keys of their `Config`.
+//! Formats 1 to 3 store a sidecar's `LocalServicePorts` and an upstream's `DestinationPort` under reserved keys of their `Config`.
 //!
-//! Agents of formats 1 and 2 show these keys, so clients may write them back.
+//! Agents of formats 1 and 2 return these keys in API responses, so clients may write them back.
 
 use crate::{
     Opaque, Str,
@@ -33,7 +33,7 @@ fn without(config: Option<&Opaque>, key: &str) -> Option<(Json, Option<Opaque>)>
     Some((value, (!fields.is_empty()).then(|| Opaque::from_json(&fields.into()))))
 }
 
-/// The reserved key that a proxy's `Config` has, if any.
+/// Returns the key that is reserved for named ports, if a proxy's `Config` contains it.
 pub fn reserved_key(config: Option<&Opaque>) -> Option<&'static str> {
     without(config, LOCAL_PORTS_KEY).map(|_| LOCAL_PORTS_KEY)
 }
@@ -74,7 +74,7 @@ impl Packed for ServiceProxy {
     }
 
     fn unpack(&mut self) -> Result<(), CodecError> {
-        // Format 3 packs only valid ports, so an invalid value is user data stored by format 1 or 2, and must be kept.
+        // Leave an invalid value in `Config`. Format 3 writes only valid ports, so such a value is user data stored by format 1 or 2.
         if let Ok(ports) = take_ports(&mut self.config) {
             self.local_ports = ports.into();
         }

@@ -1,5 +1,5 @@
-//! A reference's partition and namespace are packed into its name, separated by NUL. No object has such a name, so on an agent that does
-//! not unpack the name, the reference matches nothing.
+//! Formats 1 to 3 store a reference's partition and namespace in its name, separated by NUL. No object has such a name, so on an agent that
+//! does not know this encoding, the reference matches nothing.
 
 use crate::{
     Str,
@@ -10,8 +10,9 @@ use crate::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const SEPARATOR: char = '\0';
-/// A placeholder peer name, set on an intention source that allows a sameness group. Agents of formats 1 and 2 ignore the group and would
-/// allow the local service of that name. The placeholder keeps the source from matching. Sources that only restrict access do not need it.
+/// A placeholder peer name that keeps an intention source from matching on agents of formats 1 and 2. It is set on sources that allow a
+/// sameness group, because those agents would ignore the group and allow the local service of the same name. Sources that only restrict
+/// access do not need it.
 const GROUP_PEER: &str = "\0";
 
 fn join(partition: &str, namespace: &str, name: &str) -> Option<Str> {
@@ -67,7 +68,7 @@ impl Packed for IntentionSource {
     }
 }
 
-/// The tagged layout encodes the three fields separately.
+/// Formats 1 to 3 join the partition, namespace and name into one string. Later formats encode them separately.
 impl Serialize for ServiceRef {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Self { name, namespace, partition } = self;

@@ -1,5 +1,5 @@
-//! A service instance's [`ports`] are packed into its tagged addresses. An imported sidecar's `PeerMeta` is packed into its proxy
-//! `Config`, which is otherwise unused.
+//! Formats 1 to 3 store a service instance's named [`ports`] in its tagged addresses. They store an imported sidecar's `PeerMeta` in its
+//! proxy `Config`, which is otherwise unused.
 
 use super::ports;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 };
 use std::{borrow::Cow, sync::Arc};
 
-/// Returns the instance as format 3 held it in memory. Hashing this form keeps content hashes the same across releases.
+/// Returns the instance in its format 3 representation. Content hashes use this form, so that they stay the same across releases.
 pub fn as_released(service: &NodeService) -> Cow<'_, NodeService> {
     service.packed().map_or(Cow::Borrowed(service), Cow::Owned)
 }
@@ -51,7 +51,7 @@ impl Packed for NodeService {
     }
 }
 
-/// Unpacks each instance's `PeerMeta`. The instances cannot do that themselves, because they get their peer name only on apply.
+/// Unpacks each instance's `PeerMeta`. `NodeService::unpack` skips these instances, because their peer name is not set until apply.
 impl Packed for Import {
     fn unpack(&mut self) -> Result<(), CodecError> {
         for row in &mut self.set {

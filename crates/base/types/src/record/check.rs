@@ -76,7 +76,7 @@ extensible! {
         pub notes: Str,
         /// Last output.
         pub output: Str,
-        /// Instance it belongs to; `""` for a node check.
+        /// The ID of the check's service instance; `""` for a node check.
         pub service_id: ServiceId,
         /// Name of the check's service, filled in by the catalog.
         pub service_name: ServiceName,

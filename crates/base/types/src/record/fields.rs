@@ -12,7 +12,7 @@ pub type Map = BTreeMap<Str, Str>;
 pub struct RaftIndex {
     /// Index of the entry that created the row.
     pub create: u64,
-    /// Index of the entry that last changed it.
+    /// Index of the entry that last changed the row.
     pub modify: u64,
 }
 

@@ -194,7 +194,7 @@ extensible! {
     pub struct EnvoyExtension {
         /// Extension name.
         pub name: Str,
-        /// Fail closed if it cannot be applied.
+        /// Whether to fail closed if the extension cannot be applied.
         pub required: bool,
         /// Opaque arguments.
         pub arguments: Option<Opaque>,
@@ -270,11 +270,11 @@ extensible! {
         pub meta: Option<Map>,
         /// Port.
         pub port: i64,
-        /// Unix socket instead of address and port.
+        /// The path of the service's Unix socket, used instead of an address and port.
         pub socket_path: Str,
         /// DNS weights.
         pub weights: Weights,
-        /// Tags in the catalog may be changed externally.
+        /// Whether the tags may be changed directly in the catalog, without anti-entropy reverting them.
         pub enable_tag_override: bool,
         /// Region and zone.
         pub locality: Option<Locality>,

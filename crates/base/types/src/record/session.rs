@@ -62,7 +62,7 @@ extensible! {
         pub ttl: Str,
         /// TTL in nanoseconds; 0 for none.
         pub ttl_ns: u64,
-        /// Ids of checks that it depends on.
+        /// The IDs of the node checks that the session depends on.
         pub node_checks: Vec<Str>,
         /// The service checks that the session depends on. `None` appears as `null` in the API.
         pub service_checks: Option<Vec<SessionServiceCheck>>,

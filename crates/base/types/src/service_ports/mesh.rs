@@ -47,8 +47,8 @@ impl ServiceProxy {
         Ok(())
     }
 
-    /// Like [`Self::set_local_ports`], but for user input, which may carry the ports in `Config` as earlier releases show them. Such ports
-    /// are removed from `Config`, and used if `given` is empty.
+    /// Like [`Self::set_local_ports`], but for user input. Earlier releases return the ports in `Config`, which a client may write back.
+    /// Such ports are removed from `Config`, and used if `given` is empty.
     ///
     /// # Errors
     /// The first broken rule.
@@ -59,8 +59,8 @@ impl ServiceProxy {
 }
 
 impl Upstream {
-    /// Sets `destination_port` from user input, which may carry the port in `Config` as earlier releases show it. Such a port is removed
-    /// from `Config`, and used if `given` is empty.
+    /// Sets `destination_port` from user input. Earlier releases return the port in `Config`, which a client may write back. Such a port is
+    /// removed from `Config`, and used if `given` is empty.
     pub fn accept_destination_port(&mut self, given: &str) {
         let written_back = legacy::proxy::take_destination_port(&mut self.config);
         self.destination_port = if given.is_empty() { written_back } else { Str::new(given) };

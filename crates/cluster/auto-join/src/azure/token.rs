@@ -21,7 +21,7 @@ use std::{fmt, sync::Arc};
 /// The address of the instance metadata service, which is hard-coded in `azure_identity`.
 const METADATA: &str = "http://169.254.169.254";
 
-/// A token for `scope`, from a client secret, else workload identity, else a managed identity.
+/// Fetches an access token for `scope`. It uses the first available of a client secret, workload identity and a managed identity.
 pub(super) async fn get(host: &Host, query: &Azure, scope: &str) -> Result<String, String> {
     let tenant_id = query.tenant_id.clone().or_else(|| host.variable(&["ARM_TENANT_ID", "AZURE_TENANT_ID"]));
     let client_id = query.client_id.clone().or_else(|| host.variable(&["ARM_CLIENT_ID", "AZURE_CLIENT_ID"]));
@@ -103,7 +103,8 @@ impl HttpClient for Client {
             ..cloud_credentials::Request::default()
         };
         Box::pin(async move {
-            // Keep I/O errors from `azure_identity`, which would retry them until the lookup timed out and so hide the cause.
+            // Report I/O errors as `Other`. `azure_identity` would retry an I/O error until the lookup timed out, which would hide the
+            // cause.
             let answer = self
                 .fetch
                 .fetch(request)

@@ -13,7 +13,7 @@ use types::{
 };
 
 impl<R> Duties<'_, R> {
-    /// Runs one autopilot pass. A failed change ends the pass, except for a failure to add a server.
+    /// Runs one autopilot pass. The pass stops at the first Raft configuration change that fails, unless that change was adding a server.
     pub(crate) async fn autopilot(&mut self) -> Result<(), Halt> {
         let QueryResult::Autopilot(config, _) = self.read(Query::Autopilot).await? else { return Ok(()) };
         let (pool, servers) = (self.members.of_partition(&Tenancy::default()), self.membership.servers());

@@ -16,7 +16,7 @@ const CHECKER_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long after the last checker's removal the checks turn critical. The delay gives a sole checker time to restart.
 const UNCHECKED_TIMEOUT: Duration = Duration::from_secs(18);
 
-/// A partition, and either a checker's name and heartbeat index, or `None` if the partition has no checker.
+/// A partition's name, with the name and heartbeat index of one agent that runs its external checks, or `None` if no agent does.
 type Observation = (Str, Option<(Str, u64)>);
 
 /// When this leader first observed each current heartbeat, and each partition without checkers.

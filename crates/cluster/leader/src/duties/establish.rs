@@ -22,7 +22,7 @@ impl<R: RngCore> Duties<'_, R> {
         {
             self.write(Command::AutopilotSet { config: self.config.autopilot.clone(), cas: Some(0) }).await?;
         }
-        // A Vault CA is initialized by `authority` instead, so that waiting for Vault blocks no other leader duty.
+        // Skip a Vault CA. The `authority` crate initializes it separately, so that waiting for Vault blocks no other leader duty.
         if self.config.makes_root
             && self.config.ca_provider != types::ca::VAULT
             && matches!(self.read(Query::CaConfig).await?, QueryResult::CaConfig(None))

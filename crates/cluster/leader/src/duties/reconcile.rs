@@ -24,7 +24,7 @@ const ATTEMPTS_MAX: u32 = 4;
 pub(super) type Nodes = BTreeMap<Tenancy, BTreeMap<Str, Gone>>;
 
 impl<R> Duties<'_, R> {
-    /// Reconciles the members named by `first` and by the queued events, then runs autopilot.
+    /// Reconciles the members affected by the event `first` and by any queued events, then runs autopilot.
     pub(crate) async fn on_events(
         &mut self,
         first: MemberEvent,

@@ -6,7 +6,7 @@ use std::{collections::VecDeque, convert::Infallible, time::Duration};
 use tokio::time::{Instant, sleep};
 use types::command::Command;
 
-/// Log index samples per tombstone TTL, used to estimate the age of a tombstone.
+/// How many times per tombstone TTL the Raft index is sampled. The samples are used to estimate a tombstone's age from its index.
 pub(crate) const TOMBSTONE_SAMPLES: u32 = 5;
 
 /// Samples of when log indexes were applied. Followers also sample, so that frequent leader changes do not prevent tombstone GC.

@@ -30,7 +30,7 @@ fn only_a_complete_set_takes_the_votes() {
         ("....", &["1", "2", "2", "2"], 1, &[2, 3, 4]),
         ("......", &["1", "2", "2", "2", "2", "2"], 1, &[2, 3, 4, 5, 6]),
         (".....", &["1", "1", "2", "2", "2"], 2, &[3, 4, 5]),
-        // An upgrade in place, and one in which a server has left and returned.
+        // No voter is demoted during an in-place upgrade, even if a server has left and returned.
         ("...", &["1", "2", "2"], 3, &[1, 2, 3]),
         (".....", &["1", "1", "1", "1", "2"], 4, &[1, 2, 3, 4, 5]),
         // Older servers do not displace newer ones.
@@ -159,8 +159,8 @@ fn new_servers_may_leave_and_rejoin() {
     }
 }
 
-/// Three upgraded voters and one old voter look like the replacement of a single server, so the old voter is demoted. That is harmless:
-/// three voters tolerate as many failures as four.
+/// Three upgraded voters and one old voter look like three servers replacing a single-server cluster, so the old voter is demoted. That is
+/// harmless, because three voters tolerate as many failures as four.
 #[test]
 fn the_last_of_four_voters_has_no_vote_until_it_is_upgraded() {
     for size in [4, 5] {

@@ -126,7 +126,7 @@ fn a_zone_waits_for_its_own_server_to_be_stable() {
     w.at(0);
     assert_eq!(w.at(STABLE), [Action::AddLearner(id(3), addr(3))]);
     w.apply(Action::AddLearner(id(3), addr(3)));
-    // The other zone gets no extra voter in the meantime.
+    // While the server of zone b stabilizes, zone a gets no extra voter.
     assert_eq!(w.at(STABLE), []);
     assert_eq!(w.at(STABLE + 10_000), [Action::Promote(id(3))]);
 }
@@ -243,7 +243,7 @@ fn the_report_lists_zones_and_roles() {
             ("n4", ServerRole::ReadReplica, false, false),
         ]
     );
-    // The three cases: healthy from the start, failed since the last pass, and unresponsive for an unknown time.
+    // n1 and n2 have been healthy from the start, n3 has failed since the last pass, and n4 has been unresponsive for an unknown time.
     assert_eq!(
         reported.servers.iter().map(|s| s.stable_since_ms).collect::<Vec<_>>(),
         [73_000, 73_000, 93_000, 100_000]

@@ -39,8 +39,8 @@ pub(super) struct PartitionClient {
     targets: Mutex<Vec<String>>,
 }
 
-/// Builds the default pool's settings, with a separate snapshot file. The partition's pool keeps `local.snapshot`, which is the file that
-/// an older release reads after a rollback.
+/// Builds the default pool's settings, with its own gossip snapshot file. `local.snapshot` is left to the partition's pool, because an
+/// older release reads that file after a rollback.
 fn default_pool(lan: &Lan, own: &GossipHandle, participation: Participation) -> DriverConfig {
     let snapshot_file = lan.config.snapshot_file.as_ref().map(|file| file.with_file_name("default.snapshot"));
     DriverConfig { snapshot_file, keyring: own.keys(), participation, ..lan.config.clone() }
@@ -94,7 +94,8 @@ impl PartitionClient {
         self.own.local_member().status != MemberStatus::Alive
     }
 
-    /// Joins through servers, or clients of this partition or the default partition. Returns the number of successful joins.
+    /// Joins the cluster through `targets`, and returns the number of successful joins. A target may be a server, or a client in this
+    /// partition or the default partition.
     pub(super) async fn join(&self, targets: &[String]) -> Result<usize, JoinError> {
         // Try this client's own cluster first.
         let mut joined = self.join_all(targets.to_vec(), false).await;
@@ -209,7 +210,8 @@ impl PartitionClient {
         }
     }
 
-    /// Leaves the default pool if possible. Returns whether this client is in the right pool.
+    /// Moves from the default pool to the partition's pool if all servers support that. Returns whether this client is now where it
+    /// belongs.
     async fn settle(&self) -> bool {
         let Some(pool) = self.default_pool() else { return self.is_served() };
         copy_keys(&pool, &self.own).await;

@@ -47,7 +47,7 @@ impl GossipPools {
             }
             out.push(self.local_keyring(datacenter, op).await);
         }
-        // List the servers from the default pool, because they join each other in a partition's pool only once it has a client.
+        // Take the server list from the default pool, because a partition's pool lists the other servers only once it has a client.
         let local = self.members.local();
         let servers: Vec<Member> =
             local.iter().filter(|m| m.status == MemberStatus::Alive && has_pools(m)).cloned().collect();

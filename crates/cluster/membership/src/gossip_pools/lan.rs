@@ -5,14 +5,14 @@ use runtime::{RngSeed, Tasks, WallClock};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// The LAN port, and what is needed to start pools on it.
+/// The shared LAN gossip port, with the settings and dependencies for starting pools on it.
 pub(super) struct Lan {
     pub(super) port: SharedPort,
     /// Settings of the default pool.
     pub(super) config: DriverConfig,
     pub(super) clock: Arc<dyn WallClock>,
     pub(super) seed: RngSeed,
-    /// The agent's task group. A pool that may stop before the agent runs in a child group.
+    /// The agent's task group. Pools that can be stopped while the agent keeps running use a child group.
     pub(super) tasks: Tasks,
 }
 

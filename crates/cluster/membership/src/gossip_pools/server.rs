@@ -49,7 +49,7 @@ struct Pools {
     partitions_dir: Option<PathBuf>,
     raft: RaftHandle,
     default: watch::Sender<DefaultPool>,
-    /// The applied state of [`Wanted`], with the tasks of each pool.
+    /// Maps each partition to the creation index and tasks of its running pool, or to `None` if it should have no pool.
     current: BTreeMap<Str, Option<(u64, Tasks)>>,
     /// The default pool's keys at the last check. Tracked only while some server lacks partition pools.
     keys: Option<Keyring>,

@@ -37,7 +37,7 @@ const REMOVE_AFTER: Duration = Duration::from_secs(5);
 pub(super) struct DefaultPool {
     /// The other servers, in any state.
     servers: Vec<Member>,
-    /// The failed or departed members that are clients of a partition.
+    /// The failed or departed members that are clients of a non-default partition.
     gone: Vec<Member>,
     /// Whether any server lacks support for per-partition gossip pools.
     pub(super) fallback: bool,

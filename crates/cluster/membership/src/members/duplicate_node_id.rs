@@ -26,8 +26,8 @@ pub fn twins<'a>(members: &'a [Member], own_name: &'a str, id: &'a str) -> impl 
     members.iter().filter(shares)
 }
 
-/// Returns the names of the members that share this agent's node ID. Includes `own_name` if this agent is a clone of a member with the same
-/// name.
+/// Returns the names of the other members that share this agent's node ID. If this agent is a clone that also kept the original's name,
+/// the list includes `own_name`.
 pub fn names(members: &[Member], own_name: &str, id: &str) -> Vec<NodeName> {
     let clone = members.iter().filter(|m| *m.name == *own_name && !m.tag(CLONE_TAG).is_empty());
     twins(members, own_name, id).chain(clone).map(|m| NodeName(m.name.clone())).collect()
@@ -100,8 +100,8 @@ impl Clones {
     }
 }
 
-/// Maps server IDs to addresses. If servers share an ID, it prefers a live one, then the one at the address in `before`. This keeps Raft
-/// from talking to a clone, which has a different log.
+/// Maps server IDs to addresses. Among servers that share an ID, it prefers a live one, then the one in the previous mapping `before`. This
+/// keeps Raft from talking to a clone, which has a different log.
 pub fn places(
     servers: &[ServerInfo],
     before: &BTreeMap<u128, SocketAddr>,

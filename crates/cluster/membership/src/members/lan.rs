@@ -152,7 +152,7 @@ impl Members {
         self.0.changes.send_modify(|version| *version += 1);
     }
 
-    /// Forwards the member and user events of `pool` until `tasks` shut down. Call it for any pool that may become the agent's own.
+    /// Forwards the member and user events of `pool` until `tasks` shut down. It must be called for a pool before `set_pool` can select it.
     pub(crate) fn attach(&self, pool: &GossipHandle, mut events: mpsc::Receiver<MemberEvent>, tasks: &Tasks) {
         let Some(mut user_events) = pool.user_events() else { return };
         let (this, pool, stop) = (self.clone(), pool.clone(), tasks.shutdown().clone());

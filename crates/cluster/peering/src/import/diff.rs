@@ -46,7 +46,7 @@ pub(super) struct Input<'a> {
     pub trust_domain: Option<&'a str>,
     /// The quota available to this service.
     pub room: Usage,
-    /// The digests of `stored`, if digests are kept.
+    /// The cached digests of the `stored` instances. Only large services have them.
     pub known: Option<Digests>,
 }
 

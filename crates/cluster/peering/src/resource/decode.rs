@@ -163,7 +163,8 @@ fn peer_meta(connect: &[u8], trust_domain: &str) -> Result<PeerMeta, Refusal> {
             2 if meta.spiffe_ids.len() == SPIFFE_IDS_MAX => {
                 return Err(Refusal::Limit("SPIFFE IDs", SPIFFE_IDS_MAX));
             }
-            // Consul sends a SPIFFE ID with an empty datacenter for a TCP service that fails over to a peer. No certificate has that ID.
+            // Skip SPIFFE IDs with an empty datacenter, which match no certificate. Consul sends them for a TCP service that fails over to
+            // a peer.
             2 if value.text()?.contains("/dc//svc/") => {}
             2 => {
                 let id = value.text()?;

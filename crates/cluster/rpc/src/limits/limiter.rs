@@ -13,7 +13,8 @@ use types::{
     entry::{Decimal, RequestArea, RequestLimit, RequestRates},
 };
 
-/// Maximum buckets per table. Each limit entry has three tables: for tokens, connection addresses and datagram addresses.
+/// Maximum number of token buckets per table. Each limit entry has three tables, keyed by ACL token, TCP source address and UDP source
+/// address.
 const BUCKETS_MAX: usize = 32_768;
 /// Capacity of the overflow table, which takes new clients while the main table is full. It is cleared when it fills up.
 const OVERFLOW_MAX: usize = 4096;
@@ -101,9 +102,10 @@ struct Table {
 }
 
 impl Table {
-    /// Returns the bucket for `key`. The main table evicts only fully refilled buckets, so eviction loses no state. While it is full, new
-    /// clients get buckets in the overflow table. A flood can reset those buckets, but cannot lock out other new clients, as it could with
-    /// a single shared bucket.
+    /// Returns the token bucket for `key`. The main table evicts only fully refilled buckets, so eviction loses no state.
+    ///
+    /// While the main table is full, new clients get buckets in the overflow table. A flood of clients can reset those buckets. With a
+    /// single shared bucket instead, it could lock out all other new clients.
     fn bucket(&mut self, key: (Key, bool), rate: f64, now: Instant) -> &mut Bucket {
         let len = self.buckets.len();
         let due = |(left, at): (usize, Instant)| {

@@ -28,7 +28,7 @@ impl Service {
         };
         let call = self.call(origin, &envelope);
         let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
-        // Resolving a known token does not count against its limit, or it would use up the quota of the request that needs the token.
+        // Do not charge a known token for its own resolution, which would use up the quota for the request that the agent is authorizing.
         let token =
             Some(&envelope.token).filter(|token| !resolves || self.token_tenancy_now(token).is_none());
         let Some(Err(refusal)) = call.map(|call| limits.admit(call, token, Instant::now())) else {

@@ -54,7 +54,7 @@ impl Service {
         if !access.config().enabled {
             return if acl { Err(acl_disabled().into()) } else { Ok((command, None)) };
         }
-        // Until a new leader has caught up, it may not know that a token was revoked.
+        // Authorize nothing until this new leader has caught up, because it may not yet know that a token was revoked.
         if !server.consensus.has_taken_over() {
             return Err(RequestError::NotLeader.into());
         }
@@ -95,11 +95,13 @@ impl Service {
         }
         let done = store.bootstrapped_at();
         if done == 0 && server.initial_management {
-            // The leader is about to store the configured management token. `NoLeader` makes the caller retry once bootstrapping is closed.
+            // The leader is about to store the configured management token. Return `NoLeader`, so that the caller retries and finds ACLs
+            // bootstrapped.
             return Err(RequestError::NoLeader);
         }
         match self.server_tasks.get().and_then(|tasks| tasks.take_reset_index(done)) {
-            // Reject before proposing. Otherwise a restore ahead of this command in the log could reopen bootstrapping and let it succeed.
+            // Reject a repeated bootstrap before proposing it. Otherwise it could succeed if a snapshot restore were applied just before
+            // it.
             None if done > 0 => Err(RequestError::Refused(Str::from(bootstrap_closed(done)))),
             reset => Ok(reset),
         }

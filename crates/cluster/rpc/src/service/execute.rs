@@ -75,7 +75,7 @@ impl Service {
         let (home, location) = (query.service.tenancy(), target.location());
         let tenancy = location.tenancy(&home);
         query.service.set_location(Location::new(&tenancy, location.peer.clone()));
-        // The `near` node is unknown at the failover target.
+        // Clear `near`, because the failover target does not know that node.
         query.service.near = Str::default();
         let rendered = codec::encode(&query).map_err(|e| e.to_string())?;
         let rendered = if tenancy.partition() == home.partition() {

@@ -87,9 +87,8 @@ impl Service {
         Ok(Response::Query(QueryResponse { meta, result: QueryResult::ConfigEntry(entry) }))
     }
 
-    /// Submits an export command. If the leader rejects it, falls back to a check-and-set write of the `exported-services` entry. This
-    /// happens when a server lacks format 4, or when the command changes nothing. The fallback runs the same validation, so an invalid
-    /// command is still rejected.
+    /// Submits an export command. The leader rejects it if a server lacks format 4, or if it changes nothing. This then falls back to a
+    /// check-and-set write of the `exported-services` entry, which runs the same validation.
     pub(super) async fn submit_export(
         &self,
         datacenter: Option<Str>,

@@ -19,8 +19,8 @@ impl Service {
         command: Command,
     ) -> Result<(u64, CommandResponse), RequestError> {
         let needs = command.facts().format;
-        // Heartbeats of external checkers skip the local format check, so that an older server that is joining cannot block them. This is
-        // safe, because the leader repeats the check, and an older leader cannot decode the command at all.
+        // Skip the local format check for heartbeats of agents that run external checks, so that an older server that is joining cannot
+        // block them. This is safe, because the leader repeats the check, and an older leader cannot decode the command at all.
         if self.is_own(datacenter.as_deref())
             && !is_checker_report(&command)
             && let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(needs))
@@ -69,7 +69,7 @@ pub(super) fn is_supported_by_all(command: &Command) -> bool {
     command.facts().format == FIRST
 }
 
-/// Converts an older server's response to a substitute query into the form that the original query expects.
+/// Converts an older server's response to a fallback query into the result type of the original query.
 pub(super) fn newer(answer: Response) -> Response {
     if let Response::Query(QueryResponse { meta, result }) = answer {
         Response::Query(QueryResponse { meta, result: result.newer() })

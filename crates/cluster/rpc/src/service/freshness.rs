@@ -60,7 +60,8 @@ impl Service {
         } else {
             return false;
         };
-        // Do not reject another datacenter's non-stale request, because its sender retries only a few times. It waits for a leader instead.
+        // A non-stale request from another datacenter waits for a leader instead of being rejected, because its sender retries only a few
+        // times.
         (stale || envelope.datacenter.is_none())
             && self.lacks_state_for(server, &envelope.token)
             && self.is_own(envelope.datacenter.as_deref())
@@ -74,8 +75,8 @@ impl Service {
         Box::pin(self.catch_up(server, Instant::now() + self.config.hold)).await
     }
 
-    /// Waits until this server has state or its startup period ends. This delays stale reads, because rolling-restart scripts take a
-    /// successful one as proof that the server has caught up, and then stop the next server.
+    /// Waits until this server has state or its startup period ends. Stale reads wait here, because rolling-restart scripts take a
+    /// successful stale read as proof that the server has caught up, and then stop the next server.
     pub(super) async fn await_state_at_startup(&self, server: &ServerSide) {
         if !server.has_state() {
             let _ = timeout_at(self.startup_end, server.consensus.wait_for_state()).await;

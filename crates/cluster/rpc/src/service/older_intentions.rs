@@ -12,7 +12,7 @@ use types::{
 
 /// The namespaces into whose `*` intentions entry the sources of the `*/*` entry are copied.
 pub(super) enum Inlining {
-    /// Only the namespace of a proxy or an authorization request.
+    /// Only the given namespace, which is that of the proxy or the connection being authorized.
     Into(Tenancy),
     /// All namespaces, for replication to a secondary datacenter.
     Everywhere,
@@ -27,7 +27,8 @@ impl Inlining {
             Query::Intentions { tenancy, about, .. } if *about != IntentionsAbout::Any => {
                 Some(Self::Into(tenancy.clone()))
             }
-            // Agents of format 1 authorize by reading individual intention entries.
+            // Also rewrite reads of a namespace's `*` entry, because agents of format 1 authorize connections by reading individual
+            // entries.
             Query::ConfigEntry { tenancy, kind: EntryKind::ServiceIntentions, name }
                 if name == ANY && tenancy.namespace() != ANY =>
             {

@@ -17,7 +17,7 @@ pub(super) fn are_listed(query: &Query, format: u8) -> bool {
         )
 }
 
-/// Restricts the routes in `result` that share a listener with a denying route. That route may be in any namespace of `store`.
+/// Clears the rules of each route in `result` that shares a listener with a route that denies requests, in any namespace of `store`.
 pub(super) fn close(store: &Store, result: &mut QueryResult) {
     let all = run_query(store, &Query::AllConfigEntries, &[]).0;
     if let (QueryResult::ConfigEntries(listed), QueryResult::ConfigEntries(all)) = (result, all) {

@@ -1,6 +1,6 @@
-//! Lets the servers of a secondary datacenter resolve tokens in the primary until tokens have been replicated.
+//! Lets the servers of a secondary datacenter resolve ACL tokens in the primary datacenter until token replication has run.
 //!
-//! An operator needs this to set the first replication token, using the primary's management token.
+//! Without this, an operator could not use the primary's management token to set the secondary's first replication token.
 
 use super::{ServerSide, Service, routing::unexpected};
 use crate::{
@@ -31,7 +31,8 @@ impl Service {
         self.access.secondary && self.access.needs_primary(&server.hub.load(), token)
     }
 
-    /// Refreshes the cached permissions of a token. A token that the primary never confirmed is refused, whatever the down policy.
+    /// Resolves a token in the primary datacenter and caches its permissions. If the primary has never confirmed the token, it is refused
+    /// regardless of the ACL down policy.
     pub(super) async fn resolve_in_primary(&self, token: &SecretToken) {
         let (config, cache, secret) = (self.access.config(), &self.access.primary_tokens, token.expose());
         if cache.lock().get(secret).is_some_and(|known| known.resolved_at.elapsed() < config.ttl) {
@@ -97,8 +98,7 @@ impl Service {
                 return self.read_with_retry(server, query, options).await;
             }
         }
-        // The sender considers this datacenter the primary. Do not forward: two datacenters that each name the other as primary would
-        // loop.
+        // Do not forward a token resolution from a datacenter that takes this one for the primary. If each named the other, it would loop.
         if options.datacenter.is_some() && matches!(query, Query::Acl(AclQuery::Resolve)) {
             return Err(not_found());
         }

@@ -19,7 +19,7 @@ use types::{
 
 /// How long a stale change query waits for this server to reach an index that another server reported.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a change query on a lagging server asks the same leader to confirm that the state is current. The interval is long, because
+/// How often a waiting change query asks the leader again to confirm that this server has caught up. The interval is long, because
 /// thousands of queries may be waiting on a partitioned server.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -176,7 +176,8 @@ impl Service {
         let now = Instant::now();
         let (mut hold, deadline) = (now + self.config.hold, now + self.wait(options));
         if options.consistency == Consistency::Stale && !server.has_state() {
-            // Let this server's internal watches wait longer for the initial state. On a timeout they would back off, and see it late.
+            // Let this server's internal watches wait longer for the initial state. After a timeout they would back off and see the state
+            // late.
             hold +=
                 options.max_wait.filter(|_| options.token == *self.access.own_token()).unwrap_or_default();
         }
@@ -213,7 +214,8 @@ impl Service {
             let until = if options.max_stale.is_some() { hold } else { hold.max(deadline) };
             Box::pin(self.await_index(server, query, until)).await;
         }
-        // A blocked query can keep waiting through a leader change, because this server applies only committed entries.
+        // This callback confirms that the state is fresh. A blocked query can wait through a leader change, because only committed entries
+        // are applied.
         let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
             Box::pin(async move {
                 if server.answers_stale(options) {
@@ -238,7 +240,8 @@ impl Service {
         };
         let give_up = async {
             sleep(LAG_TIMEOUT).await;
-            // A listing older than the client's would revive failed instances. Wait until a leader confirms that this state is current.
+            // Before sending a full listing, wait for a leader to confirm that this state is current. A stale one would revive failed
+            // instances.
             if query.relist {
                 let _ = timeout_at(until, self.await_confirmation(server, until)).await;
             }

@@ -82,7 +82,7 @@ impl Service {
                     }
                 }
                 Err(RequestError::ShuttingDown) => remote.servers.failed(server),
-                // The remote server has no state yet.
+                // `NotLeader` means that the remote server has no state yet, so try another one.
                 Err(RequestError::NotLeader) if facts.repeatable => {
                     remote.servers.failed(server);
                     lacks_leader = true;

@@ -15,7 +15,7 @@ use types::{
 };
 
 const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
-/// Accessor ID of callers that the down policy handles.
+/// The accessor ID reported for a caller whose permissions come from the ACL down policy.
 const DOWN_ACCESSOR: &str = "primary-dc-down";
 
 /// How long a client agent caches a token's tenancy, which can change only if the secret is reused for a new token.
@@ -131,7 +131,7 @@ impl Service {
         }
         let mut learned = self.learned.0.lock();
         let CachedToken { caller, tenancy_checked, .. } = learned.get(token.expose())?;
-        // Tokens outside the default tenancy are rarer, so their tenancy is rechecked at the ACL cache TTL.
+        // Recheck a non-default tenancy at the ACL cache TTL. That is affordable, because such tokens are rarer.
         let ttl = if caller.tenancy.is_default() { TENANCY_TTL } else { self.access.config().ttl };
         (tenancy_checked.elapsed() < ttl).then(|| caller.tenancy.clone())
     }

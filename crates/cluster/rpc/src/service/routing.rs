@@ -178,7 +178,7 @@ impl Service {
             Some(s) => {
                 let mut rx = s.consensus.leadership_changes();
                 tokio::select! {
-                    // The caller rechecks leadership in either case.
+                    // Wake on a leadership change or after a pause. The caller rechecks leadership in either case.
                     _ = rx.changed() => {}
                     () = tokio::time::sleep(RETRY_PAUSE * 4) => {}
                 }
@@ -256,8 +256,7 @@ impl Service {
                 point.map_err(|_elapsed| RequestError::NoLeader)?.map(Response::ReadPoint)
             }),
             Body::Status => {
-                // Report no leader when cut off: a server that lost both its leader and the quorum could otherwise name the old
-                // leader forever.
+                // Report no leader while cut off. A server that cannot reach a quorum could otherwise keep naming the old leader forever.
                 let leader = consensus.leadership().leader;
                 let leader = leader.filter(|_| !server.is_cut_off() && server.readiness.is_ready());
                 now(Ok(Response::Status(StatusAnswer { leader, peers: consensus.peers() })))
@@ -401,7 +400,7 @@ impl crate::server::Handler for Service {
     fn handle(&self, envelope: Envelope) -> BoxFuture<'_, Answer> {
         let admitted = match (&self.server, envelope.body.facts().load) {
             (None, _) => Err(RequestError::NoServers),
-            // Agents of every release try another server after this error.
+            // Reject with `NotLeader`, because agents of every release respond to that error by trying another server.
             (Some(server), _) if self.rejects_without_state(server, &envelope) => {
                 Err(RequestError::NotLeader)
             }

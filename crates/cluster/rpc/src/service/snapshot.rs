@@ -220,7 +220,7 @@ fn compression_threads() -> NonZeroUsize {
     NonZeroUsize::new((cores / 2).min(THREADS_MAX)).unwrap_or(NonZeroUsize::MIN)
 }
 
-/// Writes the archive. The header needs the state's size, so a first pass over the same version measures it.
+/// Writes the snapshot archive. The header needs the encoded state's size, so a first pass over `store` measures it.
 fn write(
     store: catalog::Store,
     (configuration, configuration_index, term): (Configuration, u64, u64),

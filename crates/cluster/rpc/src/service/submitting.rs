@@ -1,5 +1,5 @@
-//! The write path. A write is routed to a datacenter ([`route`]) and to its leader, which authorizes it, rewrites it for the log
-//! ([`prepare`]), proposes it and completes the response ([`leading`]).
+//! The write path. [`route`] chooses the datacenter, and the write is forwarded to its leader. There, [`leading`] authorizes and proposes
+//! it, after [`prepare`] has rewritten it for the Raft log.
 
 mod leading;
 mod prepare;
@@ -47,7 +47,8 @@ impl Service {
         !server.readiness.is_ready() && token != self.access.own_token()
     }
 
-    /// Routes and submits a write. It retries only attempts known not to have been applied, and only while a leader may still be elected.
+    /// Routes and submits a write. An attempt is retried only if it is known not to have been applied, and only within the RPC hold
+    /// timeout.
     pub(super) async fn submit_inner(
         &self,
         datacenter: Option<Str>,

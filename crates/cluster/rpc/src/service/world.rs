@@ -466,7 +466,7 @@ impl World {
         (Service::new(config, side, servers, datacenters, pool, RngSeed::fixed(3)), readiness)
     }
 
-    /// The leader of `dc1` as it is during startup, before it has its server tasks.
+    /// Returns the leader of `dc1` as it is during startup, before `server_tasks` is set.
     pub fn starting_leader(&self) -> Arc<Service> {
         let running = &self.dc1(0).service;
         let tls = Arc::new(Tls::off(Arc::new(TestClock::at(0))));

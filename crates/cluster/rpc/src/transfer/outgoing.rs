@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// After this long without a fragment in flight, the flow control window is considered stale.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Progress reports are spaced by this many delivered bytes per queued message, so that they use at most a quarter of the bandwidth.
+/// Bytes to deliver per queued message between two rounds of progress reports. This limits the reports to a quarter of the bandwidth.
 const BYTES_PER_REPORT: usize = 4 * HEADER;
 
 struct Message {
@@ -42,7 +42,7 @@ struct InFlight {
 pub(crate) struct Advanced {
     /// Messages with newly delivered fragments.
     pub delivered: Vec<u64>,
-    /// The IDs of messages that wait behind others while the link makes progress. Reported at most once per [`PROGRESS_INTERVAL`].
+    /// The IDs of queued messages whose calls are due a progress report. They are listed at most once per [`PROGRESS_INTERVAL`].
     pub queued: Vec<u64>,
 }
 

@@ -10,8 +10,8 @@ const MIN: usize = 8 << 10;
 const INITIAL: usize = 16 << 10;
 /// Maximum window after an idle period, during which the link's capacity may have changed.
 const AFTER_PAUSE: usize = 64 << 10;
-/// The bandwidth, in bytes per second, that determines the maximum window, within the bounds of [`CEILING`]. A larger window would only
-/// lengthen the queue if the link suddenly slows down.
+/// The assumed peak bandwidth, in bytes per second. The window is capped at this rate times the base RTT, clamped to [`CEILING`]. A larger
+/// window would only lengthen the queue if the link suddenly slows down.
 const FULL_RATE: f64 = 125e6;
 const CEILING: (usize, usize) = (512 << 10, 4 << 20);
 const FRAGMENT_BYTES: (usize, usize) = (4 << 10, 64 << 10);

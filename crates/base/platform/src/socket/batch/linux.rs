@@ -1,8 +1,8 @@
-//! Many datagrams per system call (`recvmmsg`, `sendmmsg`), which neither tokio nor our socket crates offer.
+//! Batched UDP I/O with `recvmmsg` and `sendmmsg`, which neither tokio nor our socket crates offer.
 //!
-//! The argument for `unsafe`: every pointer handed to the kernel is taken from a
-//! slice that lives until the call returns, with that slice's own length; the structures are plain data for which all
-//! zeroes is a valid value; and the lengths that come back are clamped to the buffers before anything is read.
+//! The `unsafe` code is sound for three reasons. Every pointer and length passed to the kernel comes from a slice that outlives the call.
+//! The structures are plain data, for which all zeroes is a valid value. Returned lengths are clamped to the buffers before anything is
+//! read.
 #![expect(unsafe_code, reason = "recvmmsg, sendmmsg and one setsockopt, argued for above")]
 
 use super::{BATCH, PACKET_BYTES_MAX};
@@ -120,7 +120,7 @@ impl Batch {
                 if !is_refused(&error) {
                     return Err(error);
                 }
-                // SAFETY: as above, for the first header.
+                // SAFETY: the first header points into `self` and `iovs`, which outlive the call, with their true lengths.
                 let len = unsafe {
                     libc::recvmsg(socket.as_raw_fd(), &raw mut headers[0].msg_hdr, libc::MSG_DONTWAIT)
                 };
@@ -178,7 +178,7 @@ fn send_now(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result<usize
         if n == 0 || !is_refused(&error) {
             return Err(error);
         }
-        // SAFETY: as above, for the first header.
+        // SAFETY: the first header points into `responses` and `iovs`, which outlive the call, with their true lengths.
         let sent = unsafe {
             libc::sendmsg(
                 socket.as_raw_fd(),
@@ -190,8 +190,8 @@ fn send_now(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result<usize
     })
 }
 
-/// Whether batch system calls are forbidden, as in some container profiles. The caller then falls back to one call per datagram. A firewall
-/// that drops a response causes the same error, but in that case the fallback fails too.
+/// Whether `error` means that `recvmmsg` or `sendmmsg` is forbidden, as by some seccomp profiles. The caller then makes one call per
+/// datagram. A firewall that drops a response also causes `EPERM`, in which case that call fails too.
 fn is_refused(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM))
 }

@@ -56,7 +56,7 @@ pub async fn send(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result
     socket.send_to(bytes, peer.0).await.map(|_| 1)
 }
 
-/// Fails: on this platform, the routing table selects the source address of a response.
+/// Always fails, because this platform does not report a datagram's local address. The routing table selects a response's source address.
 pub fn want_packet_info(_socket: &std::net::UdpSocket, _v6: bool) -> io::Result<()> {
     Err(io::Error::new(
         io::ErrorKind::Unsupported,

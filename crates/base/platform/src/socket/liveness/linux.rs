@@ -22,9 +22,10 @@ use tokio::net::{
 };
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3);
-/// Unanswered zero-window probes after which the peer counts as silent. A live peer is probed only every two minutes.
+/// Number of unanswered zero-window probes after which a peer may be dead. Silence alone proves nothing, because the probes to a live peer
+/// can be two minutes apart.
 const WINDOW_PROBES: u8 = 3;
-/// Retransmissions after which an acknowledgement is overdue. They take 0.6 s on a local network.
+/// Number of retransmissions after which an acknowledgement counts as overdue. Two retransmissions take 0.6 s on a local network.
 const OVERDUE_RETRANSMISSIONS: u8 = 2;
 /// Time allowed for acknowledging a retransmission.
 const ACK_TIMEOUT_MS: u32 = 2000;
@@ -42,8 +43,8 @@ impl Liveness {
         MonitoredStream { stream, liveness: self.clone() }
     }
 
-    /// Resets connections with unacknowledged data or window probes once the peer has been silent for the socket's keepalive timeout.
-    /// Passes the peers with overdue acknowledgements to `overdue`. Runs until the future is dropped.
+    /// Periodically resets connections whose peer has not acknowledged data or window probes within the socket's keepalive timeout. Each
+    /// sweep also reports peers with overdue acknowledgements to `overdue`. Runs until the future is dropped.
     pub async fn run(self: Arc<Self>, overdue: impl Fn(&BTreeSet<SocketAddr>)) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -83,7 +84,7 @@ impl Liveness {
     ) -> Option<T> {
         let open = self.0.lock();
         let descriptor = *open.range(among).next()?;
-        // SAFETY: the descriptor is open: its stream cannot be replaced, and unregisters under this lock before closing.
+        // SAFETY: a registered descriptor is open. Its stream cannot be replaced, and takes this lock to unregister before it closes.
         Some(visit(unsafe { BorrowedFd::borrow_raw(descriptor) }))
     }
 }
@@ -147,7 +148,7 @@ pub struct SendQueue {
 }
 
 impl SendQueue {
-    /// Returns the bytes that a reset would discard, or 1 if unknown, so that the connection is not considered drained.
+    /// Returns the number of queued bytes, which a TCP reset would discard. Returns 1 if unknown, so that the queue does not look drained.
     pub fn bytes(&self) -> u64 {
         let queued = |socket: BorrowedFd<'_>| {
             let mut bytes: libc::c_int = 0;

@@ -70,7 +70,7 @@ async fn watches_outlive_a_change_of_the_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_is_cut_off_does_not_say_that_nothing_changed() {
-    // The shorter wait ends before the server notices the failure.
+    // With the 2 s wait, the query ends before the server notices that it is cut off.
     for wait in [Duration::from_secs(2), WAIT] {
         for max_stale in [None, Some(Duration::from_millis(500))] {
             let world = World::start().await;

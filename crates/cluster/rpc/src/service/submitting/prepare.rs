@@ -25,7 +25,7 @@ use types::{
     kv_replica::ReplicaOp,
 };
 
-/// The format version required by the commands that [`Command::renewed`] upgrades from format 1.
+/// The format version needed by the config entry commands that [`Command::renewed`] produces from their format 1 equivalents.
 const RENEWED_FORMAT: u8 = 2;
 
 /// What the leader proposes for one write.
@@ -72,7 +72,8 @@ pub(super) async fn before_routing(
     Ok(())
 }
 
-/// On a follower, maps a gateway's or route's check-and-set index to the stored index. An older leader would not translate it.
+/// Translates the `ModifyIndex` in a check-and-set of an API gateway or route into the entry's stored index. A follower does this before
+/// forwarding, because an older leader would not.
 pub(super) fn before_forwarding(server: &ServerSide, command: &mut Command) {
     server.hub.load().use_stored_cas(command);
 }
@@ -136,7 +137,8 @@ pub(super) async fn for_log(
         command = Command::Stamped { stamp, command: Box::new(command) };
     }
 
-    // Enable gateway virtual IPs only if every server supports the write itself, because a rejected write must change nothing.
+    // Enable terminating gateway virtual IPs only if all servers also support the client's write, because a rejected write must change
+    // nothing.
     let enables_vips = command.writes_terminating_gateway()
         && is_understood(Command::EnableGatewayVips.format().max(command.format()));
     let prerequisite = enables_vips.then(|| Box::new(Command::EnableGatewayVips));
