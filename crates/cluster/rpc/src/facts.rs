@@ -135,11 +135,13 @@ pub(crate) struct Facts {
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Facts {
+    /// Returns a client agent's timeout for a request to a server. It outlasts the server's own waits, for a leader or for another
+    /// datacenter, so that the server reports such a failure and is not itself marked as failed.
     pub(crate) fn server_timeout(&self, config: &ServiceConfig) -> Duration {
+        let outlasting = config.hold.max(self.remote_timeout(config)) + config.hold / 8;
         match self.wait {
-            // Wait longer than the hold timeout, after which the server itself reports that there is no leader.
-            Wait::Hold => config.hold + config.hold / 8,
-            Wait::Commit => config.hold.max(WRITE_TIMEOUT),
+            Wait::Hold => outlasting,
+            Wait::Commit => outlasting.max(WRITE_TIMEOUT),
             // Allow for jitter, of which the server adds up to a sixteenth of the wait.
             Wait::Change(longest) => {
                 let wait = config.wait(longest);
@@ -148,8 +150,7 @@ impl Facts {
         }
     }
 
-    /// Returns a server's timeout for a request to another datacenter. It is meant to expire before the calling client agent's timeout,
-    /// so that the client does not mark this server as failed. For a non-repeatable request with `Wait::Hold`, it expires later.
+    /// Returns a server's timeout for a request to another datacenter.
     pub(crate) fn remote_timeout(&self, config: &ServiceConfig) -> Duration {
         match self.wait {
             Wait::Change(longest) => {

@@ -327,7 +327,7 @@ pub(super) struct World {
     pub servers: BTreeMap<&'static str, Vec<Server>>,
 }
 
-fn config(datacenter: &str, access: AccessConfig) -> ServiceConfig {
+pub fn config(datacenter: &str, access: AccessConfig) -> ServiceConfig {
     ServiceConfig {
         datacenter: datacenter.into(),
         primary: "dc1".into(),

@@ -1,7 +1,9 @@
 use crate::{
+    AccessConfig, ServiceConfig,
     envelope::Envelope,
+    facts::tests::samples,
     server::Handler as _,
-    service::world::{HOLD, World},
+    service::world::{self, HOLD, World},
 };
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -98,6 +100,17 @@ async fn a_datacenter_that_is_gone_is_not_asked_for_long() {
         );
     }
     assert!(!service.datacenters.get("dc2").unwrap().reach().is_open());
+}
+
+#[test]
+fn a_client_agent_outlasts_its_servers_wait_for_another_datacenter() {
+    for hold in [1, 7, 60].map(Duration::from_secs) {
+        let config = ServiceConfig { hold, ..world::config("dc1", AccessConfig::default()) };
+        for (name, request) in samples() {
+            let facts = Envelope::from(request).body.facts();
+            assert!(facts.server_timeout(&config) > facts.remote_timeout(&config), "{name} with {hold:?}");
+        }
+    }
 }
 
 #[tokio::test]
