@@ -47,7 +47,7 @@ pub(crate) fn view(
     for one in others.values_mut() {
         if let Some(remote) = datacenters.get(&one.name) {
             let reach = remote.reach();
-            one.reachable = reach.is_open() && one.alive > 0;
+            one.reachable = reach.is_reachable() && one.alive > 0;
             one.round_trip = reach.round_trip;
             one.answered_ago = reach.answered.map(|at| at.elapsed());
             one.last_error = reach.last_error;

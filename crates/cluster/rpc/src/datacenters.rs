@@ -38,7 +38,7 @@ pub struct Reach {
 
 impl Reach {
     /// Whether requests may be sent to the datacenter.
-    pub fn is_open(&self) -> bool {
+    pub fn is_reachable(&self) -> bool {
         self.failures < FAILURES_MAX
     }
 
@@ -75,18 +75,18 @@ impl Remote {
         self.reach.lock().clone()
     }
 
-    pub(crate) fn is_open(&self) -> bool {
-        self.reach.lock().is_open()
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.reach.lock().is_reachable()
     }
 
     pub(crate) fn succeeded(&self, took: Option<Duration>) {
-        let was_open = {
+        let was_reachable = {
             let mut reach = self.reach.lock();
-            let was_open = reach.is_open();
+            let was_reachable = reach.is_reachable();
             reach.succeeded(Instant::now(), took);
-            was_open
+            was_reachable
         };
-        if !was_open {
+        if !was_reachable {
             tracing::info!(datacenter = %self.name, "datacenter is reachable again");
         }
     }
@@ -174,12 +174,12 @@ mod tests {
     #[test]
     fn three_failures_close_a_datacenter_and_one_answer_opens_it() {
         let mut reach = Reach::default();
-        assert!(!reach.failed("a".into()) && !reach.failed("b".into()) && reach.is_open());
-        assert!(reach.failed("c".into()) && !reach.is_open());
+        assert!(!reach.failed("a".into()) && !reach.failed("b".into()) && reach.is_reachable());
+        assert!(reach.failed("c".into()) && !reach.is_reachable());
         assert!(!reach.failed("d".into()), "the breaker trips only once");
         reach.succeeded(Instant::now(), Some(Duration::from_millis(8)));
         reach.succeeded(Instant::now(), None);
-        assert!(reach.is_open());
+        assert!(reach.is_reachable());
         reach.succeeded(Instant::now(), Some(Duration::from_millis(4)));
         assert_eq!(reach.round_trip, Some(Duration::from_millis(7)));
     }

@@ -52,7 +52,7 @@ impl Service {
 
     /// Sends a request to another datacenter, trying further servers if one does not respond.
     pub(super) async fn call_remote(&self, remote: &Remote, envelope: Envelope) -> Answer {
-        if !remote.is_open() {
+        if !remote.is_reachable() {
             return Err(RequestError::DatacenterUnreachable);
         }
         let envelope = self.without_local_token(envelope).await?;

@@ -99,7 +99,7 @@ async fn a_datacenter_that_is_gone_is_not_asked_for_long() {
             Err(RequestError::DatacenterUnreachable)
         );
     }
-    assert!(!service.datacenters.get("dc2").unwrap().reach().is_open());
+    assert!(!service.datacenters.get("dc2").unwrap().reach().is_reachable());
 }
 
 #[test]
