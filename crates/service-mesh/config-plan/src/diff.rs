@@ -9,7 +9,7 @@ use types::entry::ConfigEntry;
 const NOT_CONTENT: [&str; 8] =
     ["Kind", "Name", "Namespace", "Partition", "Hash", "CreateIndex", "ModifyIndex", "Status"];
 const SOURCE_LISTS: [&str; 2] = ["Sources", "DryRunSources"];
-/// The keys that identify an intention source. Each is paired with the prefix of its value in a diff's field path.
+/// The JSON keys that identify an intention source, each with the label that precedes its value in a diff, as in `peer:east`.
 const SOURCE_NAME: [(&str, &str); 5] = [
     ("Peer", "peer:"),
     ("SamenessGroup", "sameness-group:"),
@@ -17,7 +17,7 @@ const SOURCE_NAME: [(&str, &str); 5] = [
     ("Namespace", ""),
     ("Name", ""),
 ];
-/// A value is redacted if its field, header or opaque key name ends with one of these, because change plans end up in CI logs.
+/// Name suffixes of the fields, headers and map keys whose values are redacted in a diff, because diffs end up in CI logs.
 const SECRETS: [&str; 7] = ["key", "jwks", "authorization", "cookie", "token", "secret", "password"];
 /// Maximum length of a field path in a diff. Deeper values are compared as a whole, because each nested change repeats its path.
 const PATH_BYTES_MAX: usize = 256;

@@ -22,20 +22,22 @@ const PASSES_MAX: usize = 64;
 
 /// A proposed write or deletion of a config entry.
 pub struct Proposal {
-    /// A prepared entry. For a deletion, only the kind, name and tenancy are used.
+    /// The entry, already normalized and validated. For a deletion, only the kind, name and tenancy are used.
     pub entry: Arc<ConfigEntry>,
     /// Whether to delete the entry.
     pub is_deletion: bool,
 }
 
-/// The preferred write order. A route's dependencies come first, so no request is routed to a target that still denies it.
+/// The preferred order in which to write config entries. Intentions precede routing entries, so that no request is routed to a service that
+/// still denies it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Foundation,
     Protocol,
     Intention,
     WildcardIntention,
-    /// An intentions entry from which a source is removed. That caller then falls back to the wildcard intention, which is written first.
+    /// A `service-intentions` entry that loses a source. It is written after the wildcard intentions, because the removed caller falls back
+    /// to them.
     ShrunkIntention,
     Resolver,
     Splitter,

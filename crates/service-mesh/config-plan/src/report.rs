@@ -75,7 +75,7 @@ pub struct Call {
     pub source: String,
     /// The upstream, or `HOST:PORT` of an API gateway.
     pub destination: String,
-    /// [`Self::requests`] as text. Empty if the change affects all requests, or whole connections.
+    /// [`Self::requests`] as text. It is empty if the change affects all requests or applies at the TCP level.
     pub request: String,
     /// The affected requests.
     #[serde(flatten)]

@@ -36,10 +36,10 @@ pub(crate) fn matches_source(
         && source.owner(destination).covers(owner)
 }
 
-/// Returns the decision of the highest-precedence intention that matches `source`, if any. `entries` are the service-intentions
-/// entries for the destination and its wildcards.
+/// Returns the decision of the highest-precedence intention that matches `source`, if any. `entries` are the service-intentions entries for
+/// the destination and its wildcards.
 ///
-/// Intentions with permissions or JWT requirements need more than the source's name, so they never allow here.
+/// An intention with L7 permissions or a JWT requirement counts as a deny, because the source's name alone cannot satisfy it.
 pub fn decide<'a>(
     entries: impl IntoIterator<Item = &'a ConfigEntry>,
     source: (&Tenancy, &str),

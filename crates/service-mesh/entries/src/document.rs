@@ -30,7 +30,7 @@ static FIELDS: LazyLock<BTreeMap<EntryKind, Vec<Field>>> = LazyLock::new(|| {
     EntryKind::ALL.iter().map(of_kind).collect()
 });
 
-/// Response keys that are accepted but ignored in a write.
+/// Keys that appear in API responses. A write may contain them, but they are ignored.
 const READ_ONLY: [&str; 6] = ["CreateIndex", "ModifyIndex", "Hash", "create_index", "modify_index", "Status"];
 
 pub(crate) fn fields_of(kind: EntryKind) -> &'static [Field] {

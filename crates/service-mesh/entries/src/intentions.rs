@@ -136,7 +136,7 @@ impl Pair {
             && source.name.eq_ignore_ascii_case(&self.source)
     }
 
-    /// Returns `requested` with its source identity taken from this pair.
+    /// Returns a copy of `requested` whose name, namespace, partition, peer and sameness group are those of this pair's source.
     fn to_source(&self, requested: &IntentionSource) -> IntentionSource {
         let own = |part: &str, of_destination: &str| match part == of_destination && part != "*" {
             true => Str::default(),

@@ -34,8 +34,8 @@ pub fn prepare(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     check_values(&entry.body)
 }
 
-/// Like [`prepare`], for an entry that another cluster has stored. It keeps legacy intention IDs. It also keeps headers with disallowed
-/// Envoy command operators, because those headers are never sent to proxies.
+/// Like [`prepare`], for an entry that another cluster has stored, but keeps legacy intention IDs. Header modifiers with disallowed Envoy
+/// command operators are accepted too, because they are dropped when proxies are configured.
 ///
 /// # Errors
 /// As [`prepare`].

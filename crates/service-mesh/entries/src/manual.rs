@@ -52,7 +52,7 @@ impl Descriptions {
     }
 }
 
-/// The tables of one page: one per record, titled with the path of the first field of that type.
+/// The field tables of one reference page. Each record type gets one table, titled with the path of the first field that has this type.
 #[derive(Default)]
 struct Tables {
     paths: BTreeMap<&'static str, String>,

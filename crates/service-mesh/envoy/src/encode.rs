@@ -95,7 +95,7 @@ impl Writer {
         }
         let written = match message.form {
             Form::Plain => {
-                // A top-level message may name its own type, as Consul's escape hatches do.
+                // Allow `@type` on the top-level message, because Consul's escape hatches include it.
                 let named = value.get("@type").and_then(Json::as_str).filter(|_| self.depth == 1);
                 if named.is_some_and(|url| url.rsplit('/').next() != Some(message.name)) {
                     return Err(within(

@@ -19,7 +19,7 @@ pub(crate) enum Form {
     Any,
     /// A string such as `"1.5s"`.
     Duration,
-    /// The bare value of the wrapper's only field.
+    /// A wrapper type such as `google.protobuf.UInt32Value`, written as the bare value of its only field.
     Wrapper,
     /// `google.protobuf.Struct`: an object with arbitrary fields.
     Struct,

@@ -84,7 +84,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Registers the gateway, unless the plan uses an existing registration.
+    /// Registers the gateway with the agent. Does nothing if the gateway was started for an existing registration.
     pub(crate) async fn register(&self) -> Result<(), ClientError> {
         let Some(body) = &self.plan.registration else { return Ok(()) };
         let query = self.api.client().tenancy();

@@ -26,7 +26,7 @@ pub use run::run;
 use api_client::ClientError;
 use std::{fmt::Display, time::Duration};
 
-/// The settings of a gateway, besides those of its proxy.
+/// The gateway-specific settings. The settings common to all built-in proxies are passed separately.
 #[derive(Debug)]
 pub struct Options {
     /// The gateway to register; `None` to use one that is already registered with the agent.

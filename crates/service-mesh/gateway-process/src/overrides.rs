@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 const EJECTION_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct Overrides {
-    /// The bound addresses, which replace the listener addresses in the plans.
+    /// The addresses that the gateway has bound. They replace the listener addresses in the proxy's configuration.
     pub(crate) listen: Vec<SocketAddr>,
     /// This gateway's own addresses. A remote backend at any of these addresses would cause a routing loop.
     pub(crate) own: BTreeSet<HostPort>,
@@ -16,7 +16,7 @@ pub(crate) struct Overrides {
 }
 
 impl Overrides {
-    /// Applies the overrides and returns the resulting routes. Anything dropped is recorded in `omitted`.
+    /// Applies the overrides to `plans` and returns the resulting routes. Adds a message to `omitted` for each item that it removes.
     pub(crate) fn apply(&self, plans: &mut Vec<Resource>, omitted: &mut BTreeSet<String>) -> Routes {
         let routes = Routes::of(plans);
         let omitted_before = omitted.len();

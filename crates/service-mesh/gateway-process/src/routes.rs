@@ -51,8 +51,7 @@ impl Kind {
         }
     }
 
-    /// Returns the first dot-separated part of the `stat_prefix` of this kind's filter chains. `None` for kinds that have no chain of their
-    /// own.
+    /// Returns how the Envoy `stat_prefix` starts on filter chains for this kind of route. `None` if the kind has no dedicated chain.
     pub fn stat_prefix(self) -> Option<&'static str> {
         match self {
             Self::RemoteService | Self::RemoteServer => Some("mesh_gateway_remote"),
@@ -156,7 +155,7 @@ impl Routes {
     }
 }
 
-/// Returns the cluster name and endpoints in a plan, if it has endpoints.
+/// Returns the cluster name and endpoints of an endpoints resource or a DNS cluster; `None` for other resources.
 fn endpoints(plan: &Resource) -> Option<(&Str, &[Group])> {
     match plan {
         Resource::Endpoints(found) => Some((&found.cluster, &found.groups)),

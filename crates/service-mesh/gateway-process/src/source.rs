@@ -27,7 +27,8 @@ use tokio::{
 
 /// Once the retry backoff reaches this value, the failure to fetch the proxy's configuration is logged and reported.
 const FAILING_BACKOFF: Duration = Duration::from_secs(1);
-/// How long to wait for proxy configuration before building routes from the catalog. It is enough to restore a lost registration.
+/// How long to wait for proxy configuration before falling back to the catalog. This leaves time to re-register the gateway if the agent
+/// has lost its registration.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Retry backoff for fetching the proxy's configuration. It starts at about the time that a new registration takes to reach the catalog.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(5));
@@ -51,8 +52,9 @@ enum FetchError {
 }
 
 impl Source {
-    /// Watches and applies the proxy's configuration. Returns only if the first configuration is unusable. After a hot restart the old
-    /// process already serves routes, so failed catalog queries must not publish a table that lacks them.
+    /// Watches and applies the proxy's configuration. Returns only if the first configuration is unusable.
+    ///
+    /// Set `has_predecessor` after a hot restart, so that failed catalog queries do not drop the routes that the old process serves.
     pub(crate) async fn follow(&self, has_predecessor: bool) -> Result<Infallible, RunError> {
         // The catalog fallback only builds routes for the default partition.
         let is_in_partition = self

@@ -16,7 +16,7 @@ const YIELD_INTERVAL: u32 = 16;
 /// Counts the bytes that were forwarded in one direction.
 pub type Count<'a> = dyn Fn(usize) + Sync + 'a;
 
-/// A forwarding error, by the operation that failed.
+/// A forwarding error, tagged with whether the read or the write failed.
 enum Failed {
     Read(io::Error),
     Write(io::Error),
@@ -61,7 +61,8 @@ pub async fn carry<F: Future<Output = ()>>(
     }
 }
 
-/// Whether the peer had sent a FIN before the write failed. If it had not, a later EOF hides a reset, which the kernel reports only once.
+/// Whether a write error shows that the peer had closed cleanly, with a FIN. A later EOF does not show this: the kernel reports a reset
+/// only once, and reads return EOF afterwards.
 pub fn follows_orderly_close(write_error: &io::Error) -> bool {
     write_error.kind() == io::ErrorKind::BrokenPipe
 }
@@ -95,8 +96,8 @@ async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pi
     }
 }
 
-/// Reads once. After a short read the socket is drained, so this clears tokio's readiness to save the next system call. It does so inside
-/// `try_io`, so that no concurrent readiness event is lost.
+/// Reads once. A short read means that the socket is drained, so this then clears tokio's readiness flag to avoid a futile next read. The
+/// flag is cleared inside `try_io`, so that no concurrent readiness event is lost.
 fn read_small(from: &TcpStream, buffer: &mut Vec<u8>) -> io::Result<usize> {
     let mut count = 0;
     let result = from.try_io(Interest::READABLE, || {

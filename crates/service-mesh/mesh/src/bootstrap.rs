@@ -75,9 +75,9 @@ pub struct Bootstrap<'a> {
 pub struct Prometheus<'a> {
     /// Scrape path.
     pub path: &'a str,
-    /// Port of a backend that merges Envoy's metrics with others.
+    /// The port of a metrics server that merges Envoy's metrics with those from other sources.
     pub backend: Option<u16>,
-    /// CA certificates for scrapers (PEM), certificate file and key file.
+    /// TLS settings of the metrics listener: the CA certificates (PEM) that verify scrapers, the certificate file and the key file.
     pub tls: Option<(String, &'a str, &'a str)>,
 }
 
@@ -363,7 +363,7 @@ pub fn tag_version(config: &mut Map<String, Json>, version: &str) {
     }
 }
 
-/// The tags that the user configured. A single tag needs no list.
+/// The tags in `envoy_stats_tags`, which may be a list or a single string.
 fn stats_tags(config: &Settings) -> impl Iterator<Item = &str> {
     config.list("envoy_stats_tags").iter().filter_map(Json::as_str)
 }

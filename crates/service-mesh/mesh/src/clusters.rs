@@ -341,7 +341,8 @@ impl Clusters<'_> {
         self.gateways(gateways, of, from, &direct)
     }
 
-    /// Returns a partition's mesh gateways, to use instead of a target's own endpoints, `direct`. `None` until the gateways are loaded.
+    /// Returns a partition's mesh gateways as the endpoints of a target, or `None` until they are loaded. `direct` holds the target's own
+    /// endpoints, which decide whether the gateways count as healthy.
     fn gateways(
         &self,
         datacenter: Option<&Str>,

@@ -95,7 +95,7 @@ fn registered(inputs: &Inputs<'_>, proxy: &Proxy) -> Option<Arc<NodeService>> {
     }
 }
 
-/// Finds a service by ID. Servers sort a node's services by case-folded ID; any other order falls back to a linear scan.
+/// Finds a service by ID. Uses a binary search, since servers sort a node's services by case-folded ID, and falls back to a linear scan.
 fn find<'a>(services: &'a [Arc<NodeService>], id: &str) -> Option<&'a Arc<NodeService>> {
     let folded = fold(id);
     let (before, from) = services.split_at(services.partition_point(|service| service.id.folded() < folded));

@@ -153,7 +153,7 @@ pub(crate) fn groups(endpoints: &[Endpoint]) -> Vec<Group> {
         let (host, healthy, weight) = (e.address.as_str().into(), e.healthy, clamped(e.weight));
         by_rank.entry(&e.rank).or_default().push(proxy_plan::Endpoint { host, port, healthy, weight });
     }
-    // Renumber the priorities, because a plan's priorities must start at 0 and have no gaps.
+    // Renumber the priorities, because the proxy requires them to start at 0 and have no gaps.
     let (mut priority, mut previous) = (0, None);
     let group = |(rank, endpoints): (&Rank, _)| {
         priority += u32::from(previous.replace(rank.priority).is_some_and(|before| before != rank.priority));

@@ -417,7 +417,7 @@ mod tests {
             assert_eq!(cluster(std::slice::from_ref(&good), other).0.get("outlier_detection"), None);
         }
 
-        // An unknown field only skips the extension, unless it is required.
+        // An extension that patches an unknown field is skipped. If the extension is required, the cluster is rejected instead.
         let mut bad = extension(name, &patch("/no_such", json!(1)));
         let (db, why) = cluster(&[bad.clone(), good.clone()], "db.default.dc1.internal.x");
         assert!(why[0].contains("no_such") && why[0].contains("is left out"), "{why:?}");

@@ -63,7 +63,7 @@ impl Function {
     /// Configures an HTTP chain to invoke the function.
     pub(crate) fn answer(&self, http: &mut Http) {
         let Self { payload_passthrough, asynchronous, .. } = *self;
-        // Strip the port from `Host`. It would be included in the AWS signature but not sent, which would invalidate the signature.
+        // Strip the port from `Host`. Otherwise the AWS signature would cover a port that is not sent, and would be invalid.
         http.normalize.strip_host_port = true;
         http.filters.push(Filter::Lambda {
             arn: self.arn.as_str().into(),

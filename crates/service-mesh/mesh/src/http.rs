@@ -13,7 +13,7 @@ pub(crate) use service_config::is_http as sees_requests;
 pub(crate) enum Via {
     /// By the client certificate.
     Direct,
-    /// The client certificate identifies the caller. If the client is a mesh gateway, `x-forwarded-client-cert` does.
+    /// The caller is identified by the client certificate, or by `x-forwarded-client-cert` if the client is a mesh gateway.
     Gateway,
     /// This proxy is a mesh gateway and the caller is a peer's service. The gateway replaces `x-forwarded-client-cert`.
     Peer,

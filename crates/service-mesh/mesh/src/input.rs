@@ -62,8 +62,8 @@ pub enum ProxyKind {
 }
 
 impl ProxyKind {
-    /// Returns the kind for a built-in proxy that supports configuration formats up to `format`. It uses the newest format that this agent
-    /// also knows.
+    /// Returns the kind of a built-in proxy that supports configuration formats up to `format`. The newest format that both the proxy and
+    /// this agent support is chosen.
     pub fn planned(format: NonZeroU32, has_bootstrap: bool) -> Self {
         Self::Planned { format: format.get().min(proxy_plan::FORMAT), has_bootstrap }
     }
@@ -155,7 +155,7 @@ impl<'a> Inputs<'a> {
             peer: Default::default(),
             node: proxy.node.clone(),
         };
-        // This query also found the proxy's registration, so repeating it adds no watch.
+        // Read the node from the query that found the proxy's registration, so that no extra watch is needed.
         let found = proxy.given.is_none().then(|| self.read(Query::Merged(Box::new(services)))).flatten();
         let node = match found.as_deref() {
             Some(QueryResult::NodeServices(Some((node, _)))) => Some(&**node),

@@ -95,7 +95,7 @@ impl Providers {
             if let Err(why) = add(self, name, provider, &agent.system_roots, out) {
                 let why = format!("its tokens are not accepted: {why}");
                 let refused = (Kind::Cluster, format!("jwt-provider {name}").into(), why);
-                // Each filter chain loads the providers again, so deduplicate the report.
+                // Report each error only once, although every filter chain loads the providers again.
                 if !out.refused.contains(&refused) {
                     out.refused.push(refused);
                 }

@@ -33,7 +33,7 @@ impl Kind {
         }
     }
 
-    /// Returns the name used in `connect status` and in plan keys.
+    /// Returns the type's name, as shown by `connect status` and used in the built-in proxy's resource keys.
     pub fn word(self) -> &'static str {
         match self {
             Self::Secret => "secret",

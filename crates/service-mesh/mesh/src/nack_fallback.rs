@@ -54,9 +54,10 @@ pub(crate) fn fallbacks(
 
 pub(crate) const NO_ROOTS_VERSION: &str = "refused";
 
-/// Builds a secret to replace peer CA roots that a proxy rejected. It holds the local roots, because Envoy requires at least one
-/// certificate. The peer is still denied, because TLS contexts that use this secret require a peer identity, which the local CA never
-/// signs.
+/// Builds a placeholder for a peer's CA roots that a proxy has rejected. The placeholder holds the local roots, because Envoy requires at
+/// least one certificate.
+///
+/// It admits nobody: TLS contexts that use it require a peer's identity, which the local CA never signs.
 pub(crate) fn no_peer_roots(resources: &Resources, name: &str) -> Option<Resource> {
     let mut secret = resources.get(Kind::Secret, &Str::new_static(ROOTS))?.to_json(Kind::Secret);
     secret["name"] = name.into();
@@ -154,7 +155,7 @@ fn rbac_settings(kind: Kind, value: &mut Json) -> Vec<&mut Map<String, Json>> {
 /// Removes user-supplied conditions, which the proxy may reject, from a resource's RBAC rules.
 fn simplify(kind: Kind, value: &mut Json) {
     for filters in list(value, "filter_chains").flat_map(requests) {
-        // Without the JWT filter no token is verified, so the rules treat every request as having none.
+        // Remove the JWT filter too. No token is then verified, so the RBAC rules treat every request as having no token.
         filters.retain(|filter| filter["name"] != TOKENS);
     }
     rbac_settings(kind, value).into_iter().filter_map(|s| s.get_mut("rules")).for_each(simplify_rules);
@@ -210,7 +211,8 @@ fn is_plain(rule: &Json) -> bool {
 /// Copies the RBAC rules of `new` into `old`. Drops filter chains that are absent from `new` or cannot hold the rules.
 fn replace(kind: Kind, old: &mut Json, new: &Json) -> Option<()> {
     if kind == Kind::Route {
-        // Give up if either side has an API gateway's access rules, because they cannot be mapped reliably onto other routes.
+        // Give up if `old` or `new` has an API gateway's access rules, because those cannot be copied reliably between route
+        // configurations.
         let hosts = [&*old, new].into_iter().flat_map(|of| items(of, ["virtual_hosts"; 2]));
         let of_routes =
             hosts.flat_map(|host| items(host, ["routes"; 2])).any(|route| own_rules(route).is_some());

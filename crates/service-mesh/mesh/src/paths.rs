@@ -6,7 +6,8 @@ use proxy_plan::{
 };
 use types::{Str, entry::Mesh};
 
-/// The `RequestNormalization` of the `mesh` entry, as the destination's sidecar applies it. An unknown action rejects the request.
+/// Returns the request normalization of a destination's sidecar, from the `mesh` entry. An unrecognized action value is treated as
+/// `REJECT_REQUEST`.
 pub(crate) fn incoming(mesh: Option<&Mesh>) -> Normalization {
     let incoming = mesh.and_then(|m| m.http.as_ref()).and_then(|h| h.incoming.as_ref());
     let given = incoming.and_then(|i| i.request_normalization.clone()).unwrap_or_default();
@@ -36,11 +37,11 @@ pub(crate) fn outgoing(mesh: Option<&Mesh>) -> Normalization {
     Normalization { underscores: None, ..incoming(mesh) }
 }
 
-/// Makes a gateway resolve dot segments regardless of the `mesh` entry, and reject paths whose dot segments it cannot resolve. Escaped
-/// slashes elsewhere in a path follow the `mesh` entry, because many APIs use them in names.
+/// Makes a gateway resolve `.` and `..` path segments regardless of the `mesh` entry, and reject paths in which they are ambiguous. Other
+/// escaped slashes are handled as the `mesh` entry says, because many APIs use them in names.
 ///
-/// With `host`, the gateway also rejects non-canonical hosts, ignoring case and port. Virtual host matching ignores everything after a
-/// colon, so header conditions could otherwise see a different host than the routes.
+/// If `host` is set, the gateway also rejects a `Host` that is not canonical apart from its case and port. Otherwise header conditions
+/// could see a different host than routing does, since virtual host matching ignores everything after a colon.
 pub(crate) fn protect_gateway(http: &mut Http, mesh: Option<&Mesh>, host: bool) {
     let underscores = http.normalize.underscores;
     http.normalize = Normalization { path: true, underscores, strip_host_dot: host, ..outgoing(mesh) };

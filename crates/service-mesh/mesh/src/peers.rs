@@ -1,6 +1,6 @@
 //! Cluster peers in proxy configuration: their identities, server names and exported services.
 //!
-//! A missing query result is treated as no peers, so a proxy still works without the peering queries, but admits no peer.
+//! Until a peering query returns, the proxy is configured as if there were no peers. It serves local callers but admits no peer.
 
 use crate::input::Inputs;
 use service_config::{View, is_http};
@@ -79,7 +79,7 @@ pub(crate) fn is_host_name(text: &str) -> bool {
     text.len() <= 253 && text.strip_suffix('.').unwrap_or(text).split('.').all(is_label)
 }
 
-/// Whether the text is `<label>.consul`. With more labels, a peer's server names could equal those of local services.
+/// Whether the text is `<label>.consul`. More labels are not allowed, because a peer's SNIs could then equal those of local services.
 pub(crate) fn is_trust_domain(text: &str) -> bool {
     text.strip_suffix(".consul").is_some_and(|label| label.len() <= 63 && is_label(label))
 }

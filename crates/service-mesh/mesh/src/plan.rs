@@ -1,4 +1,4 @@
-//! Plans derived from config entries alone, and unit conversions for them.
+//! Translates config entries into proxy-independent settings (the `proxy_plan` types), and provides the unit conversions for that.
 
 pub(crate) mod access;
 pub(crate) mod clusters;

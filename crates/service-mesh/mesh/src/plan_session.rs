@@ -64,7 +64,7 @@ fn report(resources: &Resources) -> Option<Arc<Resource>> {
 }
 
 impl PlanSession {
-    /// Handles a request for plans. Every subscription is a wildcard.
+    /// Handles a discovery request from the built-in proxy, which always subscribes to all resources.
     pub fn handle_request(&mut self, request: Request) -> RequestOutcome {
         self.has.get_or_insert_with(|| request.has.into_iter().collect());
         if request.nonce.is_empty() {

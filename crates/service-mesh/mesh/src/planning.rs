@@ -1,4 +1,4 @@
-//! What the planners of sidecars and gateways have in common.
+//! The arguments shared by the functions that build sidecar and gateway configurations.
 
 use crate::{
     input::{AgentContext, Inputs, Proxy},

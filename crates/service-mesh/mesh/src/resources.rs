@@ -111,7 +111,7 @@ impl Resources {
         Self { extensions, ..Self::default() }
     }
 
-    /// Reports a part omitted from a resource that is otherwise served.
+    /// Reports that part of a resource was omitted. The rest of the resource is still served.
     pub(crate) fn report(&mut self, kind: Kind, subject: &str, why: String) {
         // Parenthesize the subject, so that `keep` does not mistake it for a failed resource and restore that resource's old version.
         let report = (kind, Str::from(format!("({subject})")), why);

@@ -74,12 +74,13 @@ struct HeldResource {
 /// An unacknowledged response.
 struct Sent {
     response: Response,
-    /// The resource generation that the response was built from.
+    /// The session's `generation` (its count of configuration changes) when the response was built.
     at: u64,
 }
 
-/// The xDS state of one resource type. Collections that are non-empty for every proxy are hash tables, which are smaller than a B-tree's
-/// first node of eleven entries.
+/// The xDS state of one resource type.
+///
+/// To save memory, the collections that every proxy fills are hash tables. A B-tree would allocate room for at least eleven entries.
 #[derive(Default)]
 struct Channel {
     /// Whether the proxy has requested this type.
@@ -92,7 +93,7 @@ struct Channel {
     /// Resources to send even if unchanged, because the proxy is waiting for them or may hold a different version.
     due: BTreeSet<Str>,
     sent: Option<Box<Sent>>,
-    /// The generation of the last rejected response.
+    /// The session's `generation` when the last rejected response was built.
     refused_at: Option<u64>,
     /// The NACK message, kept until the proxy is up to date.
     refusal: Option<Str>,
@@ -310,7 +311,8 @@ impl Session {
             if changed.is_empty() {
                 changed.extend(peer_roots.into_iter().take(1));
             }
-            // Send new failover members before any changed clusters. Envoy activates an aggregate cluster without waiting for its members.
+            // Send new failover member clusters first, and hold back changes to existing clusters. Otherwise Envoy would activate an
+            // aggregate cluster before its new members are ready.
             let is_new = |name: &Str| !channel.has.contains_key(name);
             if kind == Kind::Cluster
                 && changed.iter().any(|(name, _)| name.starts_with(FAILOVER_PREFIX) && is_new(name))

@@ -93,7 +93,8 @@ pub(crate) fn sidecar(planning: Planning<'_>, proxy: &ServiceProxy) -> Option<Re
     let application = expose::Application {
         address: &proxy.local_service_address,
         port: proxy.local_service_port,
-        // Also use `local_app` for HTTP/2 if it is a custom cluster, which picks its own protocol, or a Unix socket, which has no port.
+        // HTTP/2 paths can also use `local_app` if it is a custom cluster, which picks its own protocol. They must use it if the
+        // application listens on a Unix socket, since there is no port for a separate cluster.
         takes_http2: matches!(public.protocol().as_str(), "http2" | "grpc")
             || matches!(EscapeHatch::LOCAL_CLUSTER.read(&settings), Ok(Some(_)))
             || !proxy.local_service_socket_path.is_empty(),

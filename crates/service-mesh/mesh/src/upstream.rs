@@ -199,7 +199,8 @@ impl Upstreams<'_> {
                 out.refused.push((Kind::Listener, Str::new(id), text));
                 None
             }
-            // Reject connections instead of returning an error. Without a filter chain, a transparent proxy would pass them through.
+            // For the built-in proxy, fail closed with a handler that rejects connections. Returning an error would omit the filter chain,
+            // and a transparent proxy would then pass the connections through.
             Err(_) if out.is_planned() => {
                 out.report_closed(Kind::Listener, id, function::NAME);
                 return Ok(Handler::Close);
@@ -212,7 +213,7 @@ impl Upstreams<'_> {
             Node::Resolver(resolver) => out.has_cluster(&cluster(&resolver.target)),
             _ => true,
         });
-        // Inline only the default routes, because a change to inline routes drains the listener's connections.
+        // Inline the routes only if no config entry customizes them, because changing inline routes drains the listener's connections.
         let (routes, normalize) = if chain.default && chain.route_defaults.is_none() {
             (routes::inline(id, &host, each, has_clusters), Normalization::default())
         } else {

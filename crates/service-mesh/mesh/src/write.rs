@@ -21,7 +21,7 @@ pub(crate) const SOURCED_METADATA_SINCE: Version = (1, 33, 0);
 /// Per-proxy settings that affect Envoy's messages but are not part of the plans.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Writer {
-    /// How long Envoy waits for routes and endpoints. `None` is its default, and zero is no limit.
+    /// How long Envoy waits for routes and endpoints. `None` keeps Envoy's default, and zero means no limit.
     pub(crate) fetch_timeout: Option<Duration>,
     /// Whether Envoy's version is at least [`SOURCED_METADATA_SINCE`].
     pub(crate) sourced_metadata: bool,

@@ -239,7 +239,7 @@ fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) 
     if uri.authority().is_some() || !headers.contains_key(header::HOST) {
         headers.insert(header::HOST, host);
     }
-    // Merge repeated `X-Forwarded-For` fields. Hops are counted from the end of the whole list, so rules must not see a single field.
+    // Merge repeated `X-Forwarded-For` fields into one, because trusted hops are counted from the end of the whole list.
     if headers.get_all(FORWARDED_FOR).iter().nth(1).is_some() {
         join(&mut headers, FORWARDED_FOR, b",");
     }
@@ -252,7 +252,8 @@ fn not_a_path() -> Reply {
 
 fn parsed_target(uri: Uri) -> Result<(Uri, Target), Reply> {
     let parsed = uri.path_and_query().ok_or_else(not_a_path)?;
-    // Supply the `/` that `http://host` and `http://host?query` imply. `Uri` shows the former's path as `/` but would send it empty.
+    // Supply the path `/` that `http://host` and `http://host?query` imply. For `http://host`, `Uri` reports the path as `/` but would send
+    // an empty one.
     let target = match parsed.as_str() {
         "/" => PathAndQuery::from_static("/"),
         text if text.starts_with('?') || !text.is_ascii() => {

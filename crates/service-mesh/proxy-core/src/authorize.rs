@@ -92,8 +92,10 @@ pub struct Allowed {
 }
 
 impl Allowed {
-    /// Applies the authorizer's edits to the request, and returns its edits for the response. Client-supplied values of the headers that it
-    /// controls are removed, but values set by the `earlier` filters are kept.
+    /// Applies the authorizer's edits to the request, and returns its edits for the response.
+    ///
+    /// Headers that the authorizer may set are first removed, so that a client cannot forge them. Those set by the `earlier` filters are
+    /// kept.
     pub(crate) fn apply(
         self,
         authorizer: &Authorizer,
@@ -141,7 +143,8 @@ fn is_sent(plan: &HttpAuthorizer, name: &HeaderName) -> bool {
         || !is_fixed(name) && is_listed(&plan.to_authorizer, name)
 }
 
-/// Whether some authorizer sets this header and no authorizer reads it. If so, routes and rules must not see the client's value.
+/// Whether some authorizer sets this header and no authorizer reads it. A client's value of such a header must be stripped before routing
+/// and access checks.
 pub(crate) fn is_only_an_output(filters: &[Filter], name: &HeaderName) -> bool {
     let mut authorizers = filters
         .iter()
@@ -151,7 +154,7 @@ pub(crate) fn is_only_an_output(filters: &[Filter], name: &HeaderName) -> bool {
             .all(|one| matches!(&one.protocol, AuthorizerProtocol::Http(http) if !is_sent(http, name)))
 }
 
-/// Returns the request headers that the application would assume were set by the authorizer.
+/// Returns the headers in `headers` that the authorizer may set. The application trusts them as coming from the authorizer.
 pub(crate) fn owned_headers(authorizer: &Authorizer, headers: &HeaderMap) -> Vec<HeaderName> {
     headers.keys().filter(|name| owns(authorizer, name)).cloned().collect()
 }

@@ -169,14 +169,14 @@ impl<H: Host> Balancer<H> {
         true
     }
 
-    /// Decides whether to eject an apparently dead endpoint beyond the default ejection limit of 10%. That limit alone would permit no
-    /// ejection in a cluster of fewer than ten endpoints.
+    /// Decides whether to eject an apparently dead endpoint although the default ejection limit of 10% is reached. Without this exception,
+    /// a cluster of fewer than ten endpoints could never eject one.
     fn make_room(&mut self, key: u64, cause: Observation, now: Duration) -> bool {
         if matches!(cause, Observation::Status(..502 | 505..)) {
             return false;
         }
-        // End the previous provisional ejection before adding another, which also suits rolling restarts. A sidecar returns 503 whether its
-        // application is dead or overloaded, and accumulating ejections would worsen an overload.
+        // Allow only one provisional ejection (one over the limit, not caused by a failed connect) at a time. A sidecar also returns 503
+        // when its application is merely overloaded, and more ejections would worsen that. One at a time suits rolling restarts too.
         for member in self.members.iter_mut().filter(|member| member.ejections.is_provisional) {
             member.ejections.until = member.ejections.until.min(now);
         }
@@ -201,8 +201,8 @@ impl<H: Host> Balancer<H> {
         member.ejections.is_silent
     }
 
-    /// Returns a healthy but ejected endpoint, for when [`Self::choose`] finds nothing. With an explicit `max_percent`, only endpoints
-    /// ejected by a failed probe qualify.
+    /// Returns a healthy but ejected endpoint, as a fallback when [`Self::choose`] finds none. If the cluster sets `max_percent`, only
+    /// endpoints that failed a liveness probe qualify.
     pub fn last_resort(&self, plan: &Cluster, avoid: &[u64]) -> Option<&H> {
         let has_limit = plan.ejection.as_ref().is_some_and(|ejection| ejection.max_percent.is_some());
         let candidates = self.members.iter().filter(|member| {
@@ -282,7 +282,7 @@ impl<H: Host> Balancer<H> {
         let at = match (plan.balancer, criteria.hash) {
             _ if count == 1 => return Some(&self.members[last].host),
             (None | Some(Policy::RoundRobin), _) => {
-                // Retries must not advance the round-robin position of first attempts.
+                // A retry starts from a random position, so that it does not advance the round-robin counter used by first attempts.
                 let is_first_try = criteria.avoid.is_empty();
                 let turn = self.turn.filter(|_| is_first_try).unwrap_or_else(|| rng.next_u32().into());
                 if is_first_try {

@@ -94,7 +94,7 @@ impl Connection {
         }
     }
 
-    /// Whether the listener refuses client certificates that it does not trust.
+    /// Whether the connection's TLS settings reject untrusted client certificates.
     pub(crate) fn verifies_certificate(&self) -> bool {
         self.session
             .as_ref()

@@ -174,10 +174,11 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Whether the current rules still allow a previously allowed request. Its JWTs are not verified again.
+    /// Whether the current rules still allow a request that was allowed under the `earlier` settings. Its JWTs are not verified again.
     ///
     /// Authorizers can modify a request, so `stages` holds a copy of it from before each authorizer and after the last one. Each filter is
-    /// evaluated on the copy that it would see. The request is denied unless the current authorizers are a prefix of those in `earlier`.
+    /// evaluated on the copy that it would see. Authorizers are not called again, so the request is denied unless the current authorizers
+    /// are a prefix of those in `earlier`.
     pub fn still_allow(&self, earlier: &Http, stages: &[Admitted], tokens: &Tokens) -> bool {
         let mut stages = stages.iter();
         let mut called = earlier.filters.iter().filter(|filter| matches!(filter, Filter::Authorize(_)));
@@ -308,7 +309,7 @@ impl<'a> Rules<'a> {
             }
             Filter::DenyAmbiguous { host } => {
                 let (name, port) = split_port(request.head.authority());
-                // Some URL parsers truncate or decode a host at these characters.
+                // Treat these forms of `Host` as ambiguous, because some URL parsers would truncate or decode them.
                 let is_odd = name.contains([';', '%', '\''])
                     || name.ends_with('.')
                     || port.is_some_and(|port| !(1..=5).contains(&port.len()));

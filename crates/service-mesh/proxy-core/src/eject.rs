@@ -66,7 +66,8 @@ pub(crate) struct Ejections {
 }
 
 impl Ejections {
-    /// Ejects the endpoint for the base time multiplied by its recent ejections. That count drops by one per interval without an ejection.
+    /// Ejects the endpoint for the base ejection time multiplied by its number of recent ejections. That number drops by one for each
+    /// interval without an ejection.
     pub(crate) fn eject(&mut self, plan: &Ejection, now: Duration) {
         let interval = plan.interval.unwrap_or(defaults::EJECTION_INTERVAL).as_millis().max(1);
         let base = plan.base_time.unwrap_or(defaults::EJECTION_TIME);

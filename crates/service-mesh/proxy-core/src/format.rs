@@ -68,7 +68,7 @@ pub struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// Creates the values for a connection without a request.
+    /// Creates the values that a format string can refer to, for a connection that has no HTTP request.
     pub fn new(connection: &'a Connection, record: &'a Record, hostname: &'a str) -> Self {
         Self { connection, record, hostname, request: None, response: None, trailers: None }
     }

@@ -29,7 +29,8 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// Creates a scanner. With `rewrites_authority`, it replaces each `%` in `:authority` with `_`, which keeps HPACK table sizes intact.
+    /// Creates a scanner. With `rewrites_authority`, it replaces each `%` in `:authority` with `_`. The length does not change, so the
+    /// HPACK table stays in sync with the client's.
     pub fn new(rewrites_authority: bool) -> Self {
         Self { rewrites_authority, left: HTTP2_PREFACE.len(), ..Self::default() }
     }

@@ -61,7 +61,7 @@ impl Expanded {
             let name = HeaderName::from_bytes(text.as_bytes()).ok();
             name.filter(|name| !is_fixed(name))
         };
-        // Remove a replaced header even if its new value is empty, so that the sender cannot spoof it.
+        // Remove a header that is to be replaced even if its new value expands to nothing, so that the sender's value never passes through.
         let replaced = changes.add.iter().filter(|added| added.replace).map(|added| &added.name);
         let removed = changes.remove.iter().map(|text| (text, None)).chain(replaced.map(|text| (text, None)));
         let is_replaced = |at: usize| {

@@ -76,8 +76,8 @@ fn locations(provider: &Provider) -> (Vec<(&str, &str)>, Vec<&str>) {
     (headers.collect(), provider.parameters.iter().map(Str::as_str).collect())
 }
 
-/// Returns everything after `prefix` in a header value. Trailing text is kept on purpose, so that verification fails. The application might
-/// otherwise read that text as a second token.
+/// Returns everything after `prefix` in a header value. Any text after the token is included, so that such a header fails verification. The
+/// application might otherwise read that text as a second, unverified token.
 fn after<'a>(value: &'a HeaderValue, prefix: &str) -> Option<&'a str> {
     // Treat a non-ASCII value as a malformed token, because the application might still find a token in it.
     let Ok(value) = value.to_str() else { return Some("") };

@@ -140,7 +140,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
 
-        /// The next proxy normalizes the path again, and must authorize the same path that the first proxy routed.
+        /// Normalization must be idempotent, because the next proxy normalizes the path again and must authorize the path that was routed.
         #[test]
         fn normalizing_twice_changes_nothing(path in r"/(/|\\|\.|%|%2[eEfF5]|%3[0-2]|%65|2|e|0|a|é|;){0,12}") {
             if let Some(once) = canonical(&path) {

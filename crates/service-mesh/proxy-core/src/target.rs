@@ -46,8 +46,8 @@ impl Target {
         }
     }
 
-    /// Returns the target with the characters that hyper rejects replaced by `_`. Its length is unchanged, so the original can be
-    /// substituted on the wire.
+    /// Returns the target with each character that hyper rejects replaced by `_`. The length stays the same, so the proxy can overwrite it
+    /// with the original when it writes the request.
     pub fn masked(&self) -> &PathAndQuery {
         &self.masked
     }

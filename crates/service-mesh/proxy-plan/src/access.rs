@@ -41,7 +41,7 @@ pub enum Source {
     Services(Services),
     /// Callers from a peer, identified by the `x-forwarded-client-cert` header that a local mesh gateway sets.
     Forwarded(Gateways, Services),
-    /// A mesh gateway whose forwarded caller is none of these services.
+    /// Requests that a mesh gateway forwards on behalf of any caller other than these services.
     Unidentified(Gateways, Vec<Services>),
     /// Callers without a certificate.
     Plaintext,
@@ -146,7 +146,8 @@ impl Source {
 
 impl Services {
     fn include(&self, id: &Id<'_>) -> bool {
-        // A peer's CA must not be able to inject `x-forwarded-client-cert` separators through a name.
+        // For a peer, a wildcard does not match a name that contains `;` or `,`. The peer's CA could otherwise inject fields into
+        // `x-forwarded-client-cert`.
         let is = |name: &str, found: &str| match name {
             "*" => !found.is_empty() && (self.peer.is_empty() || !found.contains([';', ','])),
             name => is_component(name, found),
@@ -171,7 +172,7 @@ fn is_component(name: &str, found: &str) -> bool {
     }
 }
 
-/// The slash-separated components of a SPIFFE ID. Only the first ten are kept, which is still too many to match a valid identity.
+/// The slash-separated components of a SPIFFE ID. Only the first ten are kept. A valid ID has fewer, so a truncated ID never matches.
 struct Id<'a> {
     parts: [&'a str; 10],
     len: usize,

@@ -77,7 +77,8 @@ plans! {
         Cors,
         /// Applies [`Route::fault`](crate::Route::fault).
         RouteFault,
-        /// Injects the fault at this index of [`VirtualHost::callee_faults`](crate::VirtualHost::callee_faults), if requested.
+        /// Injects the fault at this index of [`VirtualHost::callee_faults`](crate::VirtualHost::callee_faults), if the request's
+        /// `x-praetor-fault` header selects it.
         CalleeFault(u32),
         /// Applies a fault to every request.
         Fault(Fault),

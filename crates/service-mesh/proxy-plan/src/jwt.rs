@@ -25,7 +25,7 @@ sparse_plans! {
         pub groups: Vec<ProviderGroup>,
     }
 
-    /// Alternative providers: only the first that accepts a token applies.
+    /// A group of JWT providers that are tried in turn. Only the first that accepts a token applies.
     pub struct ProviderGroup {
         /// The provider names.
         pub providers: Vec<Str>,
@@ -52,7 +52,7 @@ sparse_plans! {
         pub cookies: Vec<Str>,
         /// Whether a verified token is forwarded to the upstream.
         pub forward: bool,
-        /// The header that receives the base64url payload, and whether to pad it.
+        /// The header that receives the JWT's payload as base64url, and whether that encoding is padded.
         pub payload_header: Option<(Str, bool)>,
         /// Claims to copy, each with its target header.
         pub claims_to_headers: Vec<(Str, Str)>,

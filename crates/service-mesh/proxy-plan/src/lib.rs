@@ -1,9 +1,9 @@
-//! Typed plans of a proxy's listeners, routes, clusters and access rules.
+//! Typed descriptions, called plans, of a proxy's listeners, routes, clusters and access rules.
 //!
 //! `mesh` builds them, and either translates them into Envoy resources or sends them as JSON to the built-in proxy.
 //!
-//! Every type rejects unknown fields and variants, so that a proxy never silently ignores a restriction from a later release. New
-//! fields must therefore be omitted when unset. An unset `Option` means its value in [`defaults`], which is part of the [`FORMAT`].
+//! Every type rejects unknown fields and variants, so that a proxy never silently ignores a restriction from a later release. New fields
+//! must therefore be omitted when unset. An unset `Option` takes its value from [`defaults`], so those values are part of the [`FORMAT`].
 
 /// Declares plan types.
 macro_rules! plans {
@@ -66,7 +66,7 @@ plans! {
 }
 
 impl Resource {
-    /// Returns the resource name on the wire, such as `cluster/local_app`. The kinds are those shown by `connect status`.
+    /// Returns the resource's name on the wire, `KIND/NAME`, such as `cluster/local_app`. `connect status` shows the same kind names.
     pub fn key(&self) -> String {
         let (kind, name) = match self {
             Self::Secret(secret) => ("secret", &secret.name),

@@ -73,8 +73,8 @@ sparse_plans! {
         /// The filter chains. The most specific match wins, comparing fields in this order without backtracking: port, address,
         /// server name, TLS, HTTP, source.
         pub chains: Vec<Chain>,
-        /// Whether to match the address before the port. At each step, chains that leave the field unset apply if no chain matches its
-        /// value.
+        /// Whether to match the destination address before the port. In this mode, if no chain matches a field's value, the chains that
+        /// leave that field unset remain candidates.
         pub address_first: bool,
         /// The chain for connections that match no other chain. Without it, such connections are closed.
         pub default_chain: Option<Box<Chain>>,

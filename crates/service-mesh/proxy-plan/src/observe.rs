@@ -44,9 +44,9 @@ plans! {
 
     /// How spans reach a collector.
     pub enum Collector {
-        /// By OTLP over gRPC, with this authority.
+        /// Exports spans with OTLP over gRPC, using this `:authority`.
         Grpc(Str),
-        /// By OTLP over HTTP, to this URL.
+        /// Exports spans with OTLP over HTTP, to this URL.
         Http(Str),
     }
 

@@ -197,7 +197,7 @@ sparse_plans! {
         pub name: Str,
         /// The value matcher.
         pub value: ValueMatch,
-        /// Inverts the result, except that a missing header never matches a value.
+        /// Whether to invert the match. A missing header fails a value match even when inverted.
         pub invert: bool,
     }
 
@@ -313,7 +313,7 @@ sparse_plans! {
         pub abort: Option<(Status, Ppm)>,
     }
 
-    /// A CORS policy. Lists are stored as ready-made header values, which are empty if unset.
+    /// A CORS policy. The string fields hold ready-made `Access-Control-*` header values, and are empty if unset.
     #[allow(missing_docs, reason = "the `Access-Control-*` headers")]
     pub struct Cors {
         /// The allowed origins. A matcher that accepts the string `*` allows every origin.

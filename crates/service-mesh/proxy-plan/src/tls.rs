@@ -152,8 +152,9 @@ sparse_plans! {
     }
 }
 
-/// The TLS 1.2 suites that the built-in proxy supports, best first. TLS 1.2 cannot rekey, so an AES-GCM connection ends after 2^24 records.
-/// ChaCha20 has no such limit.
+/// The TLS 1.2 cipher suites that the built-in proxy supports, in order of preference.
+///
+/// ChaCha20 comes first because TLS 1.2 cannot rekey, so an AES-GCM connection must end after 2^24 records.
 pub const TLS12_SUITES: [&str; 6] = [
     "ECDHE-ECDSA-CHACHA20-POLY1305",
     "ECDHE-RSA-CHACHA20-POLY1305",

@@ -41,7 +41,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The state of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// The initial plans have not been applied yet.
+    /// The initial configuration has not been applied yet.
     Initializing,
     /// The proxy is serving traffic.
     Live,
@@ -112,7 +112,8 @@ impl Admin {
     }
 }
 
-/// Binds the admin address and points the static listeners at it. Without a configured address, uses a free loopback port.
+/// Binds the admin API's address, and points the metrics and readiness listeners at it. If they need it and no address is configured, uses
+/// a free loopback port.
 pub(crate) fn bind(options: &mut Options, network: &dyn Network) -> Result<Vec<TcpListener>, RunError> {
     let listen = |address: SocketAddr, bind: fn(SocketAddr) -> io::Result<std::net::TcpListener>| {
         let socket = network

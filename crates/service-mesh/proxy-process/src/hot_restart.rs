@@ -1,8 +1,8 @@
 //! Hands the listening sockets of a running proxy to a new process, so that an upgrade refuses no connection.
 //!
-//! The successor connects to a Unix socket and sends the length and text of its name. The predecessor answers with one byte for each
-//! descriptor, and then [`END`]. Both accept connections until the successor sends [`READY`]. If the successor exits
-//! before that, the predecessor keeps serving. The protocol must stay compatible across releases.
+//! The new process connects to a Unix socket and sends its length-prefixed name. The old process sends each socket's descriptor attached to
+//! one byte, and then [`END`]. Both accept connections until the new process sends [`READY`]. If it exits before that, the old process
+//! keeps serving. The protocol must stay compatible across releases.
 
 use parking_lot::Mutex;
 use platform::socket::unix::{
@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed handover.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The host's network, with the listening sockets that no listener has claimed yet. These were inherited or bound in advance.
+/// A `Network` that offers inherited or pre-bound listening sockets to the listeners that need them. It holds the sockets not yet claimed.
 #[derive(Default)]
 pub(crate) struct Inherited(Mutex<Vec<(SockAddr, Socket)>>);
 

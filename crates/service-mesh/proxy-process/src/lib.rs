@@ -1,6 +1,6 @@
-//! The process around the built-in proxy: its threads and signals, the sources of its plans, and Envoy's command line and admin API.
+//! The process around the built-in proxy: its threads and signals, its configuration sources, and Envoy's command line and admin API.
 //!
-//! It decides nothing about traffic: `mesh` makes the plans and `proxy` executes them. Start reading at [`run()`].
+//! It decides nothing about traffic: `mesh` builds the configuration (called plans) and `proxy` applies it. Start reading at [`run()`].
 
 mod admin;
 mod arguments;

@@ -18,13 +18,13 @@ pub struct Options {
     pub http: Option<HttpSource>,
     /// The admin API's address. With `None`, the admin API runs only if a static listener needs it.
     pub admin: Option<AdminAddress>,
-    /// Additional admin pages. Setting them also makes the admin API read-only, and binds a wildcard address on both IPv4 and IPv6.
+    /// Additional admin pages. If set, the admin API is also read-only, and a wildcard admin address is bound on both IPv4 and IPv6.
     pub admin_pages: Option<Arc<dyn AdminPages>>,
     /// Receives connection events for additional metrics.
     pub observer: Option<Arc<dyn Observer>>,
     /// The proxy's connection limits.
     pub limits: Limits,
-    /// Whether idle TCP connections also stay open for the full drain time.
+    /// Whether a drain leaves idle TCP connections open until the drain time ends, instead of closing them early.
     pub keeps_idle_connections: bool,
     /// The labels of all metrics.
     pub tags: Tags,
@@ -42,7 +42,7 @@ pub struct Options {
     pub log: LogConfig,
     /// Warnings to log at startup.
     pub warnings: Vec<String>,
-    /// Resolves the environment variables that plans refer to.
+    /// Looks up the environment variables that the proxy's configuration refers to.
     pub environment: Environment,
 }
 

@@ -20,9 +20,9 @@ pub struct Plans {
     pub(crate) proxy: Proxy,
     pub(crate) startup: Startup,
     state: Mutex<State>,
-    /// Triggered once the initial plans are applied.
+    /// Triggered once the initial configuration is applied.
     first: Shutdown,
-    /// Hashes unversioned plans to give them a version.
+    /// The hasher that derives a version for each resource that arrives without one.
     versions: RandomState,
 }
 
@@ -36,15 +36,15 @@ pub(crate) struct State {
     pub(crate) listeners_rejected: u64,
     /// The number of rejected resources other than listeners and route tables.
     pub(crate) clusters_rejected: u64,
-    /// Whether the initial plans have been applied.
+    /// Whether the initial configuration has been applied.
     pub(crate) started: bool,
     /// Latches once all listeners have been bound. As in Envoy, a later bind failure does not make the proxy unready.
     ready: bool,
 }
 
 impl Plans {
-    /// Applies the static resources. A port conflict is only logged, because central configuration may give all proxies on a host the same
-    /// port.
+    /// Applies the static resources, such as the metrics listener. A port conflict is only logged, because central configuration may give
+    /// every proxy on a host the same metrics port.
     pub(crate) async fn new(proxy: Proxy, startup: Startup, resources: Vec<Resource>) -> Self {
         let store = Store::new(resources.iter().map(Resource::key).collect());
         for error in proxy.apply(Update { changed: resources, removed: Vec::new() }).await {
@@ -108,14 +108,14 @@ impl Plans {
         Ok(())
     }
 
-    /// Replaces all non-static plans. `omitted` explains each plan that the source left out.
+    /// Replaces all resources except the static ones from the bootstrap. `omitted` explains each resource that the source left out.
     ///
     /// # Errors
     /// With [`Startup::FailFast`], the first plans are unusable.
     pub async fn replace(&self, resources: &[Resource], omitted: BTreeSet<String>) -> Result<(), RunError> {
         self.report(omitted);
         let encode = |resource: &Resource| {
-            // A serialization failure yields an empty plan, which the store rejects.
+            // A serialization failure yields empty JSON, which the store then rejects.
             let json = serde_json::to_vec(resource).unwrap_or_default();
             (resource.key(), format!("{:016x}", self.versions.hash_one(&json)), json)
         };
@@ -145,7 +145,7 @@ impl Plans {
         change.update
     }
 
-    /// Returns the listeners from the agent's plans that are not bound.
+    /// Returns the names of the listeners that the agent configured but that are not bound.
     pub(crate) fn unbound(&self) -> Vec<Str> {
         if self.proxy.unbound() == 0 {
             return Vec::new();
@@ -163,14 +163,14 @@ impl Plans {
         rejected.chain(unbound).collect()
     }
 
-    /// Returns a NACK message if any plan is not in effect.
+    /// Returns a NACK message if any resource is not in effect.
     pub(crate) fn nack(&self) -> Option<String> {
         let problems = self.problems();
         let lines = problems.iter().take(PROBLEMS_MAX).map(|(key, reason)| format!("{key}: {reason}"));
         (!problems.is_empty()).then(|| Vec::from_iter(lines).join("; "))
     }
 
-    /// Waits until the initial plans are applied and their listeners are bound.
+    /// Waits until the initial configuration is applied and its listeners are bound.
     pub async fn ready(&self) {
         self.first.wait().await;
         // The channel never closes, because the proxy holds the sender.
@@ -178,7 +178,7 @@ impl Plans {
         while !self.is_ready() && binds.changed().await.is_ok() {}
     }
 
-    /// Whether the initial plans are applied and their listeners are bound.
+    /// Whether the initial configuration is applied and its listeners are bound.
     pub(crate) fn is_ready(&self) -> bool {
         let is_bound = self.unbound().is_empty();
         let mut state = self.state();

@@ -97,7 +97,7 @@ impl Process {
         })
     }
 
-    /// Returns the handle through which a source applies plans.
+    /// Returns the handle for applying configuration updates to the proxy.
     pub fn plans(&self) -> Arc<Plans> {
         self.sockets.admin.plans.clone()
     }
@@ -158,7 +158,7 @@ impl Process {
                     return;
                 }
             }
-            // Keep applying plans during the drain, so that intention changes still affect open connections.
+            // Keep applying configuration updates during the drain, so that intention changes still affect open connections.
             tokio::select! {
                 () = drain(&admin, sockets, keeps_idle_connections) => {}
                 () = sleep(drain_time) => {}

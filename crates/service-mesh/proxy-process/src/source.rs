@@ -1,4 +1,5 @@
-//! Watches the agent's plans over xDS or the HTTP API. The last plans stay active while neither is reachable.
+//! Watches the proxy's configuration on the agent, over xDS or the HTTP API. The last configuration stays active while neither is
+//! reachable.
 
 pub(crate) mod agent;
 mod dial;
@@ -11,7 +12,7 @@ use agent::Agent;
 use poll::Backoff;
 use std::time::Duration;
 
-/// Watches and applies plans. Returns only on a fatal startup error.
+/// Watches and applies the proxy's configuration. Returns only on a fatal startup error.
 pub(crate) async fn follow(
     plans: &Plans,
     xds: Option<XdsSource>,

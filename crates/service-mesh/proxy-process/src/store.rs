@@ -20,7 +20,7 @@ pub(crate) struct Accepted {
     pub(crate) unix_ms: u64,
 }
 
-/// A plan that could not be decoded.
+/// A resource that could not be decoded.
 pub(crate) struct Rejected {
     version: Str,
     pub(crate) reason: String,
@@ -33,7 +33,7 @@ pub(crate) struct Change {
     pub(crate) rejected: Vec<Str>,
 }
 
-/// The plans received from the agent, by key.
+/// The resources received from the agent, by key.
 #[derive(Default)]
 pub(crate) struct Store {
     /// The keys of static resources, which the agent cannot replace.

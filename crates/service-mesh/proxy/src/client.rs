@@ -1,4 +1,4 @@
-//! An accepted connection, and its filter chain under the current plans.
+//! An accepted connection, and its filter chain under the current configuration.
 
 use crate::{
     drain::Role,
@@ -20,8 +20,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Selects the connection's filter chain again, from `snapshot`. Returns `None` if there is none or it authenticates clients
-    /// differently.
+    /// Selects the connection's filter chain again, from `snapshot`. Returns `None` if no chain matches, or if the chain's client
+    /// authentication differs from that used in the connection's handshake.
     pub(crate) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
         let chain = snapshot.by_address.get(&self.address)?.select(&self.facts)?;
         let wanted = chain.plan().tls.as_ref().map(|tls| &tls.clients);

@@ -1,4 +1,4 @@
-//! Plan-independent state shared across a proxy: time, tasks, budgets, metrics and secrets.
+//! State that is shared across a proxy and independent of its configuration: time, tasks, budgets, metrics and secrets.
 
 use crate::{
     access_log::AccessLogs,
@@ -36,7 +36,7 @@ const REQUESTS_MAX: usize = 32_768;
 const HEADS_BYTES_MAX: usize = 64 << 20;
 /// Maximum total bytes of bodies that the built-in proxy buffers for retries, mirrors and the gRPC bridge.
 const BODIES_BYTES_MAX: usize = 64 << 20;
-/// The longest timer that is set. A later deadline is capped to this, and the timer is rearmed when it fires.
+/// The maximum duration of a timer. For a later deadline, the timer is set to this and rearmed when it fires.
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The dependencies that the process provides to a proxy.
@@ -53,7 +53,7 @@ pub struct Context {
     pub network: Arc<dyn Network>,
     /// The value of `%HOSTNAME%`.
     pub hostname: Str,
-    /// Looks up environment variables that plans name as certificate sources.
+    /// Looks up the environment variables that the configuration names as certificate sources.
     pub environment: Arc<Environment>,
     /// The connection limits.
     pub limits: Limits,

@@ -1,7 +1,7 @@
-//! The built-in proxy: executes the plans of a sidecar or gateway.
+//! The built-in proxy: serves traffic according to the configuration (called plans) of a sidecar or gateway.
 //!
-//! `proxy-core` makes the decisions; this crate owns the sockets, TLS, connection pools and timers. A [`Proxy`] has no global state,
-//! so one process can run several. `proxy-process` gets the plans and serves the admin API.
+//! `proxy-core` makes the decisions; this crate owns the sockets, TLS, connection pools and timers. A [`Proxy`] has no global state, so one
+//! process can run several. `proxy-process` fetches the configuration and serves the admin API.
 
 mod access_log;
 mod authorizer;

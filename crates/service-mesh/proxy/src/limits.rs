@@ -6,7 +6,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 const CONNECTIONS_MAX: usize = 65_536;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limits that apply regardless of the plans.
+/// Limits that apply regardless of the configuration that the agent sends.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Maximum downstream connections.

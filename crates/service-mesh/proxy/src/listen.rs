@@ -36,7 +36,7 @@ struct Open {
     address: Address,
     dual_stack: bool,
     stop: Shutdown,
-    /// Weak references, because the accept tasks own the sockets.
+    /// The listening sockets. The references are weak, because the accept tasks own the sockets.
     sockets: Vec<Weak<Bound>>,
     /// One receiver per listening socket, which resolves when that socket has closed.
     closed: Vec<oneshot::Receiver<()>>,

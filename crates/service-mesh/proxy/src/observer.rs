@@ -38,7 +38,7 @@ pub enum Refusal {
     NoEndpoint,
     /// No endpoint accepted the connection.
     ConnectFailed,
-    /// The plans block the destination, or an authorizer denied the connection.
+    /// The configuration blocks the destination, or an authorizer denied the connection.
     Closed,
 }
 

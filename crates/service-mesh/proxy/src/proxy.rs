@@ -17,7 +17,7 @@ use proxy_plan::{Address, Resource, Str, Update};
 use std::{io, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// How often idle connections are closed, files are read again and failed binds are retried.
+/// The interval at which the proxy closes idle connections, rereads files and retries failed binds.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A sidecar or gateway.
@@ -74,7 +74,7 @@ impl Proxy {
         self.sockets.reconcile(&self.shared).await
     }
 
-    /// Returns the active plans, including private keys.
+    /// Returns the active resources, including private keys.
     pub fn plans(&self) -> Vec<Resource> {
         let snapshot = self.shared.snapshot.load_full();
         let mut all: Vec<_> = self.shared.common.secrets.all().into_iter().map(Resource::Secret).collect();
@@ -148,8 +148,10 @@ impl Proxy {
         self.shared.common.connections.unused().await;
     }
 
-    /// Drains for shutdown, and returns when no client is left. Outbound listeners keep accepting until all inbound connections have ended,
-    /// followed by the connections that the application had open at that point.
+    /// Drains for shutdown, and returns when no client is left.
+    ///
+    /// It first waits for the inbound connections, then for the outbound connections that the application has open by then. Outbound
+    /// listeners keep accepting during both steps.
     pub async fn finish(&self) {
         let closing = Drain { listeners: Listeners::All, stop_accepting: true, ends_idle_tunnels: true };
         self.drain(Drain { listeners: Listeners::Public, ..closing });

@@ -1,4 +1,4 @@
-//! State shared by a proxy's connections: the current plans and the drain state.
+//! State shared by a proxy's connections: the current configuration and the drain state.
 
 use crate::{
     budget::{Budget, Reserved},

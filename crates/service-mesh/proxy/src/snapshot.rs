@@ -1,4 +1,4 @@
-//! The active plans with their runtime state. An update replaces the whole snapshot.
+//! The active configuration with its runtime state. An update replaces the whole snapshot.
 
 use crate::{
     key_sets::{KeyRegistry, KeySource},
@@ -168,7 +168,8 @@ pub(crate) fn update(shared: &Arc<Shared>, update: Update, keys: &mut KeyRegistr
     let previous = shared.snapshot.load_full();
     let (mut next, mut endpoints, mut routes_changed) = (Snapshot::clone(&previous), Vec::new(), false);
     let removed = || update.removed.iter().filter_map(|key| key.split_once('/'));
-    // Ignore removals of endpoints, because the agent also omits endpoints that are still loading. They go away with their cluster.
+    // Ignore the removal of an endpoints resource, because the agent also omits endpoints that are merely still loading. Endpoints are
+    // dropped when their cluster is removed.
     for (kind, name) in removed() {
         match kind {
             "listener" => drop(Arc::make_mut(&mut next.listeners).remove(name)),

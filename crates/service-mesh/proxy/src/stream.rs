@@ -51,7 +51,7 @@ pub(crate) struct Socket {
     pub(crate) slot: Option<Slot>,
     /// Whether to accept EOF without `close_notify`, which many TLS peers outside the mesh omit.
     pub(crate) may_omit_close_notify: bool,
-    /// Set by the first failed write: whether the peer had already closed gracefully.
+    /// Whether the peer had closed gracefully before the first failed write; `None` until a write fails.
     closed_in_order: Option<bool>,
 }
 

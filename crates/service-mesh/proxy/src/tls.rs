@@ -1,4 +1,4 @@
-//! Turns the TLS settings of plans into configurations of rustls.
+//! Builds rustls configurations from the TLS settings of listeners and clusters.
 
 mod params;
 mod secrets;
@@ -18,8 +18,10 @@ use rustls::{
 };
 use std::sync::Arc;
 
-/// Plaintext bytes in a full TLS record, chosen so that the record fits a 16 KiB allocation. It is deliberately not a whole number of
-/// pages. That would put each copy five bytes past its source's page offset, the slowest case of `rep movsb` on AMD Zen 3.
+/// Plaintext bytes in a full TLS record, chosen so that the record fits a 16 KiB allocation.
+///
+/// It is deliberately not a multiple of the page size. With such a size, the 5-byte record header would offset each copy's destination from
+/// its source by five bytes within a page. That is the slowest case of `rep movsb` on AMD Zen 3.
 pub(crate) const RECORD_BYTES: usize = (16 << 10) - 64;
 /// `RECORD_BYTES` as a rustls fragment size, which includes the record header.
 const FRAGMENT_SIZE: Option<usize> = Some(RECORD_BYTES + 5);
@@ -95,8 +97,8 @@ impl Server {
             .map_err(|e| e.to_string())?
             .with_client_cert_verifier(clients.map_err(|e| e.to_string())?)
             .with_cert_resolver(Arc::new(ByName(certificates)));
-        // Prefer the server's cipher suite order. Envoy connects with TLS 1.2 and would pick AES-GCM, which limits the records per
-        // connection.
+        // Use the server's cipher suite order, which prefers ChaCha20. Envoy connects with TLS 1.2 and would otherwise pick AES-GCM, under
+        // which a connection must end after a limited number of records.
         config.ignore_client_order = true;
         config.max_fragment_size = FRAGMENT_SIZE;
         let without_alpn = Arc::new(config.clone());

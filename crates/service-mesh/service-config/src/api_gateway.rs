@@ -27,7 +27,7 @@ pub const INLINE: &str = "inline-certificate";
 pub const FILES: &str = "file-system-certificate";
 const GATEWAY: &str = "api-gateway";
 
-/// A placeholder for `LastTransitionTime`, which clients require but is not tracked.
+/// A placeholder for `LastTransitionTime`. Clients require that field, but transition times are not tracked.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// Kinds of entries that have a status.
@@ -160,7 +160,8 @@ pub fn server_names(
     parents: &[ResourceReference],
     route: &[Str],
 ) -> Vec<String> {
-    // A route with server names binds to a TLS-terminating listener only if it names that listener. Otherwise it expects TLS passthrough.
+    // A route with server names is assumed to want TLS passthrough. It binds to a TLS-terminating listener only if it names that listener
+    // explicitly.
     let is_named = parents.iter().any(|parent| parent.section_name == listener.name);
     let reads_sni = listener.tls.passthrough || (is_named && !listener.tls.certificates.is_empty());
     match route {

@@ -59,7 +59,7 @@ pub struct Chain {
     pub tenancy: Tenancy,
     /// The caller's datacenter.
     pub datacenter: Str,
-    /// The customization hash of the overrides; empty if they changed nothing.
+    /// A hash of the caller's overrides (Consul's `CustomizationHash`); empty if they changed nothing.
     pub customized: Str,
     /// Whether the service has no router, splitter or custom resolver. It may still fail over to the default sameness group.
     pub default: bool,

@@ -1,7 +1,8 @@
 //! Merges central configuration into the registrations of proxies and gateways.
 //!
-//! The registration takes precedence, then its service's `service-defaults`, then `proxy-defaults`. An upstream's own settings take
-//! precedence over a named override, then the upstream defaults, then the destination service's protocol.
+//! For a proxy, the order of precedence is its registration, its service's `service-defaults`, then `proxy-defaults`. For an upstream, it
+//! is the upstream's own settings, its item in `UpstreamConfig.Overrides`, `UpstreamConfig.Defaults`, then the destination service's
+//! protocol.
 
 use crate::{settings, view::View};
 use serde_json::{Map, Value as Json, json};
@@ -34,8 +35,8 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     }
     let mut out = service.clone();
     let proxy = out.proxy.get_or_insert_default();
-    // Save the registered mesh gateway mode before merging. For upstreams, it outranks the upstream defaults, and the central mode does
-    // not.
+    // Save the registration's own mesh gateway mode before merging. It takes precedence over the upstream defaults, whereas a mode
+    // inherited from central configuration does not.
     let registered_mode = proxy.mesh_gateway.mode.clone();
     fill_config(proxy, all.and_then(|d| d.config.as_ref()).map(Opaque::to_json), own);
     let first = |own: Option<&Str>, all: Option<&Str>| {
@@ -199,7 +200,7 @@ fn fill_upstream(
     }
 }
 
-/// Adds an upstream's central settings, using the `Config` keys of registrations.
+/// Copies an upstream's central settings into `out`, under the key names that a registration's `Config` uses.
 fn put_settings(out: &mut Object, s: &UpstreamSettings) {
     put_text(out, "envoy_listener_json", &s.envoy_listener_json);
     put_text(out, "envoy_cluster_json", &s.envoy_cluster_json);

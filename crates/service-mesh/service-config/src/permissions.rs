@@ -1,4 +1,4 @@
-//! What the sources of a `service-intentions` entry need from a proxy, and what its dry run would enforce.
+//! Helpers for `service-intentions` entries: which proxy features their permissions need, and which sources a dry run would enforce.
 
 use std::collections::BTreeSet;
 use types::{

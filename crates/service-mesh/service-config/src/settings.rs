@@ -22,10 +22,11 @@ pub fn overlay(base: &mut Map<String, Json>, more: Map<String, Json>) {
 /// The only `proxy-defaults` `Config` key that the Raft state machine reads. The state machine recognizes only this exact spelling.
 pub(crate) const PROTOCOL: &str = "protocol";
 
-/// Copies the protocol in a proxy-defaults `Config` from another spelling of its key to `protocol`. Returns `None` if nothing changes.
+/// If a proxy-defaults `Config` spells its protocol key differently, such as `Protocol`, returns a copy that also has `protocol`. Returns
+/// `None` otherwise.
 ///
-/// The default protocol determines which entries the state machine accepts. Normalizing the key before the Raft proposal lets every release
-/// apply the log identically.
+/// The state machine reads only `protocol`, and uses it to decide which entries to accept. Adding the key before the Raft proposal lets
+/// every release apply the log identically.
 pub fn with_protocol_alias(config: &Opaque) -> Option<Opaque> {
     let mut settings = Settings::new(Some(config));
     let protocol = settings.get(PROTOCOL)?.clone();
@@ -84,7 +85,7 @@ impl Settings {
             other => other.as_i64(),
         }
     }
-    /// Returns a list. A single value counts as a list of one, because configuration files are stored that way.
+    /// Returns a list. A single value counts as a list of one, because a configuration file may give a one-element list in that form.
     pub fn list(&self, name: &str) -> &[Json] {
         match self.get(name) {
             None | Some(Json::Null) => &[],

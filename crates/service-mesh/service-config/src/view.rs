@@ -73,7 +73,8 @@ impl<'a> View<'a> {
         Self::make(entries, tenancy.clone(), true)
     }
 
-    /// Selects the rule set for compiling chains, so that old log entries replay as they first applied. The default is `Rules::Revised`.
+    /// Selects the version of the rules for compiling chains, so that old Raft log entries replay with their original result. The default
+    /// is `Rules::Revised`.
     #[must_use]
     pub fn by(self, rules: Rules) -> Self {
         Self { rules, ..self }
@@ -142,8 +143,8 @@ impl<'a> View<'a> {
     pub fn defaults(&self, service: &str) -> Option<&'a ServiceDefaults> {
         body!(self, ServiceDefaults, service)
     }
-    /// Maps each port of a service that accepts plaintext to whether intentions apply to that traffic. The caller must still check that the
-    /// proxy is transparent and that the `mesh` entry permits plaintext.
+    /// Returns the ports on which a service accepts plaintext, each with whether intentions apply to that traffic. The caller must still
+    /// check that the proxy is transparent and that the `mesh` entry permits plaintext.
     pub fn plaintext_ports(&self, service: &str, default_port: Option<u16>) -> BTreeMap<u16, bool> {
         let own = self.defaults(service);
         let modes = [own.map(|d| &d.mutual_tls_mode), self.proxy_defaults().map(|d| &d.mutual_tls_mode)];

@@ -46,7 +46,7 @@ pub trait Agent: Send + Sync + 'static {
     /// Returns a receiver that is notified when this node's services or checks change.
     fn registrations(&self) -> watch::Receiver<u64>;
 
-    /// Whether any server's default intention policy is deny, in which case every agent denies by default.
+    /// Returns a receiver whose value is true if any server's default intention policy is deny. Every agent then denies by default.
     fn strict(&self) -> watch::Receiver<bool>;
 
     /// Whether the proxy is registered and readable by the token. This is a consistent read of the catalog, and also covers registrations

@@ -16,10 +16,10 @@ const INPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between rebuilds, which batches changes.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// A proxy's input subscriptions. Each keeps its start time until its first result has arrived.
+/// A proxy's subscriptions to its inputs. Each is paired with its start time, which is cleared once its first result has arrived.
 ///
-/// Results arrive at any time, so arrivals are recorded only just before a build. An input that arrives later counts as missing for that
-/// build, and its notification triggers the next build.
+/// Start times are cleared only just before the configuration is built. A result that arrives during a build counts as missing for that
+/// build, and triggers the next one.
 #[derive(Default)]
 struct Subscriptions(HashMap<Arc<Input>, (Subscription, Option<Instant>)>);
 
@@ -34,7 +34,8 @@ impl Subscriptions {
         self.0.get(input)?.0.answer()
     }
 
-    /// Returns the service's previous leaf input, to use while a certificate for new host names is pending.
+    /// While the leaf certificate `input` is pending, returns the same service's earlier leaf to use instead. This happens when its host
+    /// names change.
     fn previous_leaf(&self, input: &Input) -> Option<&Input> {
         let Input::Leaf { tenancy, service, .. } = input else { return None };
         let same_identity = |other: &&Input| matches!(other, Input::Leaf { tenancy: t, service: s, .. } if t == tenancy && s == service);
@@ -97,7 +98,7 @@ impl ProxySnapshot {
         }
     }
 
-    /// Waits until an input may have changed. Cancel safe, as long as [`Self::update`] follows.
+    /// Waits until an input may have changed. Cancelling this loses no change, provided that the caller then runs [`Self::update`].
     pub(crate) async fn changed(&self) {
         let timeout = async {
             match self.awaited {
@@ -184,7 +185,7 @@ impl ProxySnapshot {
         Ok(true)
     }
 
-    /// Keeps the watches running for the proxy's next request.
+    /// Keeps the watches running for a short time, so that a polling proxy's next request can reuse them.
     pub(crate) fn linger(self) {
         self.shared
             .watches

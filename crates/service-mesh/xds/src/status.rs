@@ -49,7 +49,7 @@ pub struct ProxyStatus {
 /// The status of each proxy. Streaming proxies are keyed by stream, and polling proxies by tenancy, node and ID.
 #[derive(Default)]
 pub(crate) struct Statuses {
-    /// Boxed, because ascending keys leave B-tree nodes half empty.
+    /// The status of each streaming proxy. The values are boxed to save memory, because ascending keys leave B-tree nodes half empty.
     streams: Mutex<BTreeMap<u64, Box<ProxyStatus>>>,
     polling: Mutex<BTreeMap<(Tenancy, Str, Str), Polling>>,
 }

@@ -10,7 +10,7 @@ use tokio::task::{AbortHandle, JoinSet};
 /// Tasks that are aborted at shutdown. Panics propagate to the owning task set.
 pub(crate) struct WatchTasks {
     set: Arc<Mutex<Option<JoinSet<()>>>>,
-    /// Keeps the joining task alive. Dropping the last clone of `Tasks` would abort it.
+    /// Keeps alive the task that joins the watch tasks. Dropping the last clone of `Tasks` would abort it.
     _owner: Tasks,
 }
 

@@ -35,8 +35,8 @@ const PACE: Pace = Pace {
 /// Prepared queries do not support blocking, so they are executed at this interval.
 const QUERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Concurrent certificate requests. Thousands of proxies that start together queue here, because the CA is rate limited
-/// and each request needs a new key.
+/// Maximum concurrent certificate requests. When thousands of proxies start together, the rest queue, because the CA is rate limited and
+/// each request needs a new key.
 const SIGNING_MAX: usize = 8;
 /// Pause after hitting the CA's rate limit.
 const CA_BUSY_PAUSE: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the watches of a polling proxy outlive a response, so that its next request finds them running.
 const LINGER: Duration = Duration::from_secs(5);
-/// Maximum number of polls whose watches are kept for `LINGER`. Further polls' watches end immediately.
+/// Maximum number of finished polls whose watches are kept for `LINGER`. Beyond that, a poll's watches stop as soon as it ends.
 const LINGERING_MAX: usize = 16_384;
 
 /// The key of a shared watch. It includes the token because results are filtered by ACLs.
@@ -207,7 +207,7 @@ impl WatchSet {
     }
 }
 
-/// The task that keeps an entry's value current. Each proxy has several such tasks, so keep their state across `await` small.
+/// The task that keeps one watched input current. Each proxy has several, so the state held across an `await` must stay small.
 struct Watch {
     set: Arc<WatchSet>,
     key: Key,

@@ -27,7 +27,7 @@ pub(crate) struct Node {
     pub(crate) version: Option<Version>,
     /// The tracing provider in the proxy's bootstrap, as JSON; empty if there is none.
     pub(crate) tracer: Str,
-    /// The plan format of a built-in proxy; empty for Envoy.
+    /// The configuration format version that a built-in proxy supports; empty for Envoy.
     pub(crate) plan_format: Str,
     /// The release of a built-in proxy.
     pub(crate) praetor_version: Str,

@@ -15,7 +15,8 @@ pub(super) struct Branch<'a> {
     pub(super) condition: String,
     pub(super) share: i64,
     pub(super) verdict: Verdict<'a>,
-    /// Set only if access is conditional: the gateway rule's access requirements, its rewrites, and the split's header modifiers.
+    /// The rule's access requirements, the rule's rewrites, and the split's header modifiers. They are set only if access is conditional or
+    /// unknown, because a change to them may then change access.
     pub(super) context: Option<(&'a Str, &'a Str, &'a [Rc<HeaderModifiers>])>,
 }
 

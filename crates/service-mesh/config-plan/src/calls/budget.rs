@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 /// Maximum number of rule and permission evaluations per plan.
 const STEPS_MAX: usize = 200_000_000;
-/// Memory limit for the outcomes of one caller and destination, and for the results that a change plan retains.
+/// Memory limit of a comparison. It applies separately to the outcomes of each caller-destination pair, and to the final report.
 const BYTES_MAX: usize = 64 << 20;
 /// The cost of looking up one target's intentions, in steps. One step is one rule evaluation.
 pub(super) const LOOKUP_STEPS: usize = 20;

@@ -20,7 +20,7 @@ pub(super) struct Upstream {
     pub(super) service: ServiceId,
     /// Empty for the local datacenter.
     pub(super) datacenter: Str,
-    /// Marks an extra copy of the upstream that stands for TCP calls. It exists when only some of a caller's instances use HTTP routes.
+    /// Marks a second copy of the upstream, for a caller whose instances disagree on the protocol. This copy stands for the TCP calls.
     is_tcp_variant: bool,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for Upstream {
 pub(super) enum CallMode {
     /// The caller's proxy routes the call through the upstream's discovery chain.
     Routed,
-    /// Through the discovery chain, without routers and splitters.
+    /// The caller's proxy uses the upstream's discovery chain in TCP mode, which skips routers and splitters.
     Tcp,
     /// A transparent proxy routes the call through the discovery chain, if intentions allow the upstream.
     Transparent,

@@ -142,7 +142,8 @@ impl<'a> Intentions<'a> {
         })
     }
 
-    /// Whether `destination` is an implicit upstream of the transparent proxy of `source`. Default allow covers only the same namespace.
+    /// Whether the transparent proxy of `source` has `destination` as an implicit upstream. If no intention matches, that requires default
+    /// allow and a shared namespace.
     pub(super) fn is_upstream(&self, source: &ServiceId, destination: &ServiceId) -> bool {
         match self.find(source, destination) {
             Lookup::Found(intention) => intention.source.action != "deny",
@@ -185,8 +186,8 @@ impl<'a> Intentions<'a> {
             if matches.is_none() || permission.jwt.is_some() {
                 open.push(permission);
             }
-            // A request that lacks the permission's JWT is denied by an allow permission. Under default allow, it bypasses a deny
-            // permission.
+            // A deny permission that requires a JWT is not final under default allow, because a request without the JWT bypasses it. An
+            // allow permission that requires a JWT is final: it denies such a request.
             let can_escape = permission.jwt.is_some() && !allows(permission) && self.cluster.default_allow;
             if matches == Some(true) && !can_escape {
                 otherwise = allows(permission) && permission.jwt.is_none();

@@ -77,7 +77,8 @@ pub(super) fn compare(
 }
 
 impl<'a> Side<'a> {
-    /// Collects the paths and methods that a routing rule and its destinations' permissions match on. Paths are as sent, before rewrites.
+    /// Collects the paths and methods that a routing rule or its destinations' L7 permissions match on. The paths are those that the caller
+    /// sends, before any rewrite.
     fn distinctions(
         self,
         source: &ServiceId,

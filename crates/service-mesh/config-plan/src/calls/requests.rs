@@ -4,7 +4,8 @@ use crate::report::Requests;
 use std::fmt;
 use types::Str;
 
-/// A class of request paths: an exact path, or a prefix minus its narrower classes. A class sorts directly before those it contains.
+/// A set of request paths: either one exact path, or all paths under a prefix that no more specific set covers. A prefix sorts directly
+/// before the sets nested under it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Paths {
     pub(super) text: Str,

@@ -34,7 +34,7 @@ pub(super) struct Rule {
     pub(super) ends: Rc<[End]>,
 }
 
-/// The final target of a share of a rule's requests.
+/// A target that receives a share of a routing rule's requests, after all splits and redirects.
 #[derive(Clone, PartialEq)]
 pub(super) struct End {
     pub(super) name: Str,

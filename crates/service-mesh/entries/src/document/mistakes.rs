@@ -127,7 +127,7 @@ impl Value<'_> {
         Mistake { line: self.node.line, message: format!("{}: {message}", self.path) }
     }
 
-    /// Describes the expected type on a type mismatch. The value is omitted because it may be a secret.
+    /// Returns a message that names the expected type if this value has the wrong type. The message omits the value, which may be a secret.
     fn expectation(&self) -> Option<&'static str> {
         let data = &self.node.data;
         let (is_valid, expectation) = match (self.shape, data) {

@@ -14,7 +14,8 @@ use types::entry::{IntentionHttp, IntentionJwt, IntentionPermission, IntentionSo
 
 /// Longest name, namespace or partition of a source, in bytes.
 const SOURCE_NAME_MAX: usize = 512;
-/// Maximum providers and claims in an entry's JWT requirement. The proxy's configuration repeats it for each source with permissions.
+/// Maximum number of providers and claims in an entry's JWT requirement. The limit exists because the proxy's configuration repeats the
+/// requirement for each source that has L7 permissions.
 const JWT_CONDITIONS_MAX: usize = 64;
 /// Maximum combined length of a claim's path and value, in bytes.
 const JWT_CLAIM_MAX: usize = 1024;

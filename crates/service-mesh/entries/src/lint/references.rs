@@ -78,8 +78,10 @@ impl Referent {
     }
 }
 
-/// Returns the name and its single-letter deletions. Names one typo apart share a variant, which avoids comparing all pairs. Digits and
-/// short words stay intact, because they distinguish related services such as `api-v1` or `db-eu`.
+/// Returns `name` and each variant of it with one letter deleted. Two names that are one typo apart share a variant, so typos can be found
+/// without comparing all pairs.
+///
+/// Digits and letters of short words are never deleted, because they distinguish related services such as `api-v1` or `db-eu`.
 fn variants(name: &str) -> Vec<String> {
     let name = name.replace('_', "-");
     let (mut out, mut start) = (Vec::new(), 0);

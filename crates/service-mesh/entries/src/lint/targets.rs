@@ -70,7 +70,8 @@ impl Linter<'_> {
     }
 }
 
-/// Whether traffic for `service` ends at its own instances. If another entry redirects the traffic, that entry is linted instead.
+/// Whether `service` needs instances of its own to serve traffic that enters its discovery chain at step `enters`. It does not if it is
+/// external, or if a router, splitter or resolver can send the traffic elsewhere.
 fn needs_instances(view: &View<'_>, service: &str, enters: Step) -> bool {
     let external = view.defaults(service).is_some_and(|d| {
         let lambda = d.envoy_extensions.iter().any(|e| e.name == "builtin/aws/lambda");
@@ -84,7 +85,7 @@ fn needs_instances(view: &View<'_>, service: &str, enters: Step) -> bool {
 
 /// Returns an entry's references to services in the local datacenter, each with the discovery chain step at which traffic enters.
 ///
-/// A router's implicit default route is ignored, because a service without instances often routes only some paths.
+/// A router's implicit default route is not counted, because a router is often defined for a virtual service that has no instances.
 fn local_links(entry: &ConfigEntry) -> impl Iterator<Item = (ServiceLink<'_>, Step)> {
     entry.service_links().into_iter().filter_map(|to| Some((to, first_step(to.field)?)))
 }

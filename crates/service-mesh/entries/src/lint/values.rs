@@ -25,7 +25,7 @@ const ARGUMENTS: &str = "ProxyType Listener ListenerType Script InsertOptions Co
 /// Maximum number of keys per opaque map that are checked for typos.
 const KEYS_MAX: usize = 256;
 
-/// A shorter timeout or interval is assumed to be a mistake.
+/// One millisecond in nanoseconds. A shorter timeout or interval is reported as a likely mistake.
 const MILLISECOND: i64 = 1_000_000;
 
 impl Linter<'_> {

@@ -53,7 +53,7 @@ impl EscapeHatch {
     }
 }
 
-/// Validates an upstream's escape hatches. The errors are only warnings, because clients expect any text to be accepted.
+/// Returns a warning for each invalid escape hatch of an upstream. They are not errors, because clients expect any text to be accepted.
 pub(crate) fn of_upstream(upstream: &UpstreamSettings) -> impl Iterator<Item = String> {
     let given = [
         (EscapeHatch::CLUSTER, &upstream.envoy_cluster_json),

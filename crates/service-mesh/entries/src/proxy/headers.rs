@@ -19,8 +19,8 @@ pub const HEADER_BYTES_MAX: usize = 16 << 10;
 /// A service owner's routes run in every caller's proxy. Routes must therefore not read that proxy's environment, metadata or filter state,
 /// or evaluate expressions.
 const SAFE_OPERATORS: &str = include_str!("header_operators.txt");
-/// Command operators that take effect even when escaped with `%%`, because Envoy rewrites them before it parses a header value. The rewrite
-/// also decodes JSON escapes in their arguments.
+/// Command operators that `%%` does not escape, because Envoy preprocesses them before it parses a header value. That preprocessing also
+/// decodes JSON escapes in their arguments.
 const REWRITTEN_OPERATORS: [&str; 3] = ["DYNAMIC_METADATA", "UPSTREAM_METADATA", "PER_REQUEST_STATE"];
 
 fn is_host(name: &str) -> bool {

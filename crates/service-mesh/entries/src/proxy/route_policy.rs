@@ -25,7 +25,7 @@ pub const BODY_BYTES_MAX: usize = 4096;
 pub const DURATION_NS_MAX: i64 = 24 * 3600 * SECOND_NS;
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// Envoy rounds shorter durations down to zero.
+/// One millisecond in nanoseconds. Envoy rounds shorter durations down to zero.
 const MILLISECOND_NS: i64 = 1_000_000;
 
 /// Failures after which a request may be retried.
@@ -74,7 +74,8 @@ pub struct Context {
     pub rewrites_prefix: bool,
     /// The route has a retry condition.
     pub retries: bool,
-    /// The route is in a `service-router` and targets that router's own service. Only then do the destination's sidecars know the route.
+    /// Whether the route is in a `service-router` and targets that router's own service. Only such a route can inject a fault in the
+    /// destination's sidecar.
     pub stays_in_service: bool,
 }
 
@@ -121,7 +122,7 @@ pub(crate) fn check_fault_extension(extension: &EnvoyExtension, http: bool) -> C
     require(http || outbound, "an inbound fault needs a service with protocol http, http2 or grpc")
 }
 
-/// Parses a [`FAULT_EXTENSION`] into its fault, and whether it applies to outbound instead of inbound requests.
+/// Parses a [`FAULT_EXTENSION`]. Returns the fault, and a flag that is true for outbound requests and false for inbound ones.
 ///
 /// # Errors
 /// Names the first invalid argument.

@@ -78,7 +78,8 @@ fn check_headers(b: &JwtProvider) -> Checked {
     ensure(b.claims_to_headers.len() <= CLAIM_HEADERS_MAX, || {
         format!("ClaimsToHeaders has more than {CLAIM_HEADERS_MAX} items")
     })?;
-    // Collect the names that a claim header must not use. Claim headers are stripped before JWTs and intentions are checked.
+    // Collect the header names that `ClaimsToHeaders` must not use. The proxy strips those target headers from each request before it
+    // checks JWTs and intentions.
     let locations = b.locations.iter().filter_map(|l| Some(l.header.as_ref()?.name.as_str()));
     let mut taken: BTreeSet<String> = locations
         .chain(b.forwarding.iter().map(|f| f.header_name.as_str()))

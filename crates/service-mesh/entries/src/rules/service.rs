@@ -89,8 +89,8 @@ fn mutual_tls_mode(mode: &str) -> Checked {
     })
 }
 
-/// Returns warnings for unknown proxy and mesh gateway modes. They are stored unchanged, because clients expect the write to succeed and
-/// tools compare the stored entry with what they wrote.
+/// Returns warnings for unknown proxy and mesh gateway modes. An unknown mode is still stored unchanged, because clients expect the write
+/// to succeed and tools compare the stored entry with what they wrote.
 pub(super) fn unknown_modes(mode: &str, gateway: &str) -> Vec<String> {
     let mode = types::validate::proxy_mode(mode).err();
     let gateway = types::validate::mesh_gateway_mode(gateway).err();

@@ -57,8 +57,8 @@ pub(crate) trait AgentApi: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Reply, String>>;
 
-    /// Called when the agent is reachable again after an outage. It is not async, because the calling watch could be cancelled midway. A
-    /// restarted agent's first catalog response typically causes such a cancellation.
+    /// Called when the agent is reachable again after an outage. It is synchronous so that it completes even if the calling watch is
+    /// cancelled, which often happens right after an agent restart.
     fn reconnected(&self) {}
 }
 

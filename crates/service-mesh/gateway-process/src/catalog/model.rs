@@ -99,7 +99,7 @@ pub struct Model {
     names: Option<BTreeSet<String>>,
     resolvers: BTreeMap<String, Resolver>,
     endpoints: BTreeMap<InstancesOf, Vec<HostPort>>,
-    /// Queries that have returned, excluding endpoint and peering queries.
+    /// The queries that have received a response. Endpoint and peering queries are not tracked here.
     answered: BTreeSet<Read>,
     peers: Peers,
 }
@@ -120,8 +120,10 @@ impl Model {
         self.names.is_some() || !self.inputs.servers.is_empty()
     }
 
-    /// Whether every query has returned, so that a name without a route really does not exist. Failed queries count as returned, because an
-    /// agent may lack a trust domain for a long time and routes to servers do not need one.
+    /// Whether every query has had a response, so that a name without a route is known not to exist.
+    ///
+    /// An error counts as a response. Otherwise a long-failing trust domain query would hold up the routes to servers, which do not need
+    /// it.
     pub fn complete(&self) -> bool {
         let known = |read: &Read| match read {
             Read::Endpoints(of) => self.endpoints.contains_key(of),
@@ -254,7 +256,7 @@ impl Model {
                 }
             }
         }
-        // Determine mesh membership first, because a default subset replaces `whole` below.
+        // Check whether the service has mesh endpoints now, before the default subset's endpoints overwrite `found.whole`.
         let mesh = !found.whole.is_empty() || found.subsets.values().any(|p| !p.is_empty());
         let default = self.resolvers.get(service).map_or("", |r| r.default_subset.as_str());
         if let Some(host_ports) = found.subsets.get(default) {

@@ -40,7 +40,7 @@ impl PeerRead {
 pub enum PeerResponse {
     /// The `PeerThroughMeshGateways` setting of the `mesh` config entry.
     Mesh(bool),
-    /// Active peerings by name. Dialed peerings include the peer's server name and addresses.
+    /// Active peerings by name. The value is the peer's TLS server name and addresses if this cluster is the dialer.
     Peerings(BTreeMap<String, Option<(String, Vec<HostPort>)>>),
     /// The peers to which each service is exported, by service name.
     Exports(BTreeMap<String, BTreeSet<String>>),

@@ -109,7 +109,7 @@ async fn a_refusing_backend_is_skipped() {
     assert!((1..=2).contains(&failures), "each dead one is met once, then left out: {failures}");
     assert_eq!(gateway.refusals("connect_failed"), 0);
 
-    // A new routing table preserves each backend's state.
+    // Replace the routing table until only dead backends remain. The gateway must then reject each client with a TLS alert.
     gateway.publish(table(&[refusing_address(), good], &[("a", good)])).await;
     let all_dead = table(&[refusing_address(), refusing_address()], &[]);
     gateway.publish(all_dead).await;

@@ -1,4 +1,4 @@
-//! Adapts plans to the built-in proxy that executes them.
+//! Adapts listeners, routes and clusters to the features that the built-in proxy supports.
 
 use super::{INBOUND_KEYS, LOCAL_CLUSTER_KEY, is_set};
 use crate::{
@@ -106,7 +106,8 @@ impl Plans {
     pub(crate) fn unsupported_in(&self, cluster: &Cluster, extensions: &Extensions) -> Option<Str> {
         let tls = cluster.tls.as_deref();
         let is_application = Side::of(Kind::Cluster, &cluster.name) == Some(Side::Inbound);
-        // A custom local cluster also disables the application's cluster, because exposed paths reach it without the public listener.
+        // If the user has overridden the local application's cluster, disable the default one. Closing the public listener is not enough,
+        // because exposed paths also use that cluster.
         (self.has_custom_application && is_application)
             .then_some(LOCAL_CLUSTER_KEY)
             .or_else(|| matches!(cluster.discovery, Discovery::Lambda(_)).then_some(function::NAME))
@@ -125,8 +126,10 @@ impl Plans {
         self.closed.contains_key(cluster)
     }
 
-    /// Adapts a listener to the built-in proxy. Filter chains that need Envoy reject their connections, so that those do not fall through
-    /// to a broader chain. Returns the listener, unless all its chains reject, and the unsupported settings.
+    /// Adapts a listener to the built-in proxy. A filter chain that needs Envoy is kept but rejects connections, so that they do not fall
+    /// through to a broader chain.
+    ///
+    /// Returns the listener (`None` if it should be omitted) and the unsupported settings.
     pub(crate) fn adapt(
         &mut self,
         mut listener: Listener,
@@ -174,7 +177,7 @@ impl Plans {
         )
     }
 
-    /// Applies the extensions and tracing settings to an HTTP plan.
+    /// Adds the fault injection filters and tracing settings to a listener's HTTP handler.
     fn complete(&mut self, listener: &str, http: &mut Http, extensions: &Extensions) {
         http.filters.extend(extensions.faults(listener).map(Filter::Fault));
         http.tracing = self.tracing.clone().map(|mut tracing| {

@@ -176,7 +176,7 @@ fn an_escape_hatch_closes_what_it_replaces() {
         let mut resources =
             if of_upstream { sidecar(&world, json!({}), hatch) } else { sidecar(&world, hatch, json!({})) };
         assert_names(&resources, key);
-        // Simulate a build error, which must not bring back the previous, open listeners.
+        // Simulate a build error. The fallback to the previous configuration must not restore listeners that now fail closed.
         resources
             .refused
             .extend(["db", "public_listener"].map(|name| (Kind::Listener, name.into(), String::new())));

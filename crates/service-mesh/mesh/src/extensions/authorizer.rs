@@ -220,7 +220,7 @@ impl Planned {
                 tcp.authorizers.push(self.authorizer.clone());
             }
             (Handler::Http(http), _) => {
-                // `InsertOptions` refers to Envoy filter names, so translate each of the plan's filters to its Envoy filters.
+                // `InsertOptions` refers to Envoy filter names, so convert the chain's filters to their Envoy form to find the position.
                 let of_step = |(step, plan)| http_filter(plan).into_iter().map(move |filter| (step, filter));
                 let router = (http.filters.len(), json!({ "name": ROUTER }));
                 let (steps, filters): (Vec<usize>, Vec<_>) =

@@ -6,7 +6,7 @@ use entries::proxy::route_policy::FAULT_EXTENSION;
 use proxy_plan::{Cluster, Fault, Handler};
 
 impl Extension {
-    /// Whether the extension is known not to control access.
+    /// Whether the extension is safe to skip, because it is known not to control access.
     fn is_optional(&self) -> bool {
         [OTEL_LOG, FAULT_EXTENSION].contains(&self.name.as_str())
     }
@@ -20,7 +20,7 @@ impl Patch {
 }
 
 impl Extensions {
-    /// Marks all authorizers as needing Envoy, for a proxy that cannot call them.
+    /// Marks all `ext-authz` extensions as Envoy-only. Use it for a built-in proxy that does not support external authorization.
     pub(crate) fn discard_authorizer_plans(&mut self) {
         for extension in &mut self.list {
             if let Ok(Change::Authorize(_, planned, _)) = &mut extension.effect {
@@ -38,7 +38,8 @@ impl Extensions {
         each.collect()
     }
 
-    /// Adds the authorizers of `listener` to one of its filter chains. Returns the name of an extension that cannot be inserted.
+    /// Adds the `ext-authz` filters that apply to `listener` to one of its filter chains. If a filter cannot be inserted, returns the name
+    /// of its extension.
     pub(crate) fn add_authorizers(
         &self,
         listener: &str,

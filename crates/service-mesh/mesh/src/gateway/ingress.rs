@@ -44,8 +44,8 @@ pub(crate) fn ingress(planning: Planning<'_>) -> Option<Resources> {
         _ => &none,
     };
     let (roots, mesh_config) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
-    // Put the public host names in a separate leaf certificate. The mesh certificate must stay small, because sidecars copy it into a
-    // request header.
+    // Put the public host names in a separate leaf certificate. This keeps the gateway's mesh certificate small, which matters because
+    // sidecars copy it into the `x-forwarded-client-cert` header.
     let (hosts, left_out) = hosts(agent, body);
     let qualifier = if hosts.is_empty() { "" } else { "?hosts" };
     let (leaf, public_leaf) = (inputs.leaf(tenancy, &name), inputs.leaf_for(tenancy, &name, hosts));
@@ -255,7 +255,8 @@ impl Gateway<'_> {
     }
 
     fn virtual_hosts(&self, out: &mut Resources, port: i64, backends: &[&Backend]) -> Vec<VirtualHost> {
-        // Envoy rejects duplicate domains. Configured hosts take precedence over the generated `host:port` variants.
+        // Give each domain to only one virtual host, because Envoy rejects duplicates. Configured hosts are assigned first, so that they
+        // win over the generated `host:port` variants.
         let mut taken = BTreeSet::new();
         let configured: Vec<Vec<String>> = backends
             .iter()

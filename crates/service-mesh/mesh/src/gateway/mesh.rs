@@ -77,7 +77,7 @@ pub(crate) fn mesh_gateway(planning: Planning<'_>) -> Option<Resources> {
         let any = format!("server.{}.{}", fold(&agent.datacenter), gateway.domain());
         let mut all = Vec::new();
         for row in rows {
-            // Any server may become the leader, so health checks are ignored.
+            // Treat every server as healthy, because any of them may become the leader and must be reachable.
             let mut server = endpoints::of_rows(std::slice::from_ref(row), AddressScope::Lan, false);
             server.iter_mut().for_each(|p| (p.healthy, p.weight) = (true, 1));
             let name = format!("{}.{any}", fold(&row.node.name));

@@ -66,8 +66,9 @@ pub(crate) fn of_service(
     Access { default, rules }
 }
 
-/// Plans the `Access` list of an API gateway's listener or rule, and the rule's JWT requirement. Unlike in intentions, a permission's JWT
-/// is an ordinary match condition.
+/// Builds the access rules for the `Access` list of an API gateway's listener or rule, and for the rule's JWT requirement.
+///
+/// A request that lacks a permission's JWT falls through to the next permission, whereas an intention would deny it.
 pub(crate) fn of_gateway(
     list: &[IntentionPermission],
     jwt: Option<&IntentionJwt>,
@@ -82,8 +83,8 @@ pub(crate) fn of_gateway(
         let all = std::iter::once(planner.matches(p)).chain(p.jwt.iter().map(|jwt| token(issuers, jwt)));
         Permission { when: Condition::All(all.collect()), allow: p.action == "allow" }
     };
-    // Turn a permission into a deny if it needs an unusable JWT provider to deny or exclude requests. The provider's condition would never
-    // match, which would let those requests through.
+    // Fail closed if a permission relies on an unusable JWT provider to block requests, in a deny or in the `Not` of an allow. The JWT
+    // condition would never match, so drop it and make the permission a deny.
     let unknown = |jwt: &IntentionJwt| jwt.providers.iter().any(|p| !issuers.contains_key(&fold(&p.name)));
     let is_unverifiable = |p: &IntentionPermission| match p.action == "allow" {
         true => p.not.iter().flat_map(|not| &not.jwt).any(unknown),
@@ -160,10 +161,10 @@ impl Planner<'_> {
         Gateways { trust_domain: trust_domain.into(), partition: self.tenancy.partition().into() }
     }
 
-    /// Returns an extra source to deny under default allow: requests that a mesh gateway forwards from anyone but a known consumer peer.
+    /// Under default allow, returns an extra source to deny: requests that a mesh gateway forwards from anyone but a known consumer peer.
     ///
-    /// A filter chain that cannot identify forwarded callers needs this source only if some intention restricts a peer. Without such an
-    /// intention, the gateway's own export check suffices.
+    /// If the filter chain cannot identify forwarded callers and no intention restricts a peer, returns `None`. The gateway's own check
+    /// that the service is exported then suffices.
     fn unidentified(&self, intentions: &[Intention<'_>]) -> Option<Source> {
         let Callers::Mesh { trust_domain, forwarded } = self.chain.callers else { return None };
         let known = if self.chain.http { forwarded } else { &[] };
@@ -231,7 +232,7 @@ impl Planner<'_> {
         };
         let mut out = http.map(|http| request(http, permits)).unwrap_or_default();
         out.extend(within(&c.ips, Condition::Address));
-        // Fail closed unless `certain` holds, which means that the condition can be evaluated reliably.
+        // Makes `condition` fail closed for a request on which it cannot be evaluated reliably, that is, when `certain` does not match.
         let guarded = |condition: Condition, certain: Condition| match permits {
             true => Condition::All(vec![condition, certain]),
             false => Condition::Any(vec![condition, !certain]),
@@ -288,7 +289,7 @@ pub(crate) fn token(issuers: &Issuers, jwt: &IntentionJwt) -> Condition {
     let each = jwt.providers.iter().filter_map(|wanted| {
         let (provider, issuer) = issuers.get(&fold(&wanted.name))?;
         let claim = |path: &[Str], value: &Str, in_list: bool| match path.iter().any(Str::is_empty) {
-            // A stored entry may have an empty key in a claim path. Envoy rejects that, so never match instead.
+            // Never match a claim path that has an empty key. A stored entry may have one, and Envoy would reject it.
             true => Condition::Constant(false),
             false => Condition::Claim {
                 provider: provider.clone(),
@@ -320,7 +321,8 @@ fn request(http: &IntentionHttp, permits: bool) -> Vec<Condition> {
         .collect()
 }
 
-/// Builds a header condition. If the header is missing, an inverted match fails closed: it matches only where a match denies.
+/// Builds a header condition. An inverted match on a missing header fails closed: it matches only if `permits` is false, that is, if
+/// matching leads to a deny.
 fn header(h: &IntentionHeaderMatch, permits: bool) -> Condition {
     let text =
         |text: &Str, how: fn(Str, bool) -> Text| (!text.is_empty()).then(|| how(text.clone(), h.ignore_case));

@@ -140,8 +140,8 @@ pub(crate) fn for_peer(mut plan: Cluster, exported: &str) -> Cluster {
     plan
 }
 
-/// Builds an aggregate cluster that uses its first healthy member. The retry limit applies to the aggregate; other limits apply to
-/// the members.
+/// Builds an aggregate cluster that uses its first healthy member. It takes only the retry circuit breakers from `primary`, because the
+/// other limits are enforced on the members.
 pub(crate) fn failover(primary: &Cluster, members: Vec<Str>) -> Cluster {
     let retries =
         |b: Breakers| Breakers { retries: b.retries, retry_budget: b.retry_budget, ..Breakers::default() };
@@ -177,7 +177,7 @@ fn ejection(policy: Option<&OutlierDetection>, own: &Settings) -> Option<Ejectio
     }
     let (own, none) = (own.unwrap_or_default(), OutlierDetection::default());
     let p = policy.unwrap_or(&none);
-    // Envoy's timers have millisecond resolution, and a zero interval would spin.
+    // Round durations up to 1 ms, the resolution of Envoy's timers. A shorter interval would become zero and cause a busy loop.
     let time = |key: &str| own.nanos(key).filter(|ns| *ns > 0).map(|ns| nanos(ns.max(1_000_000)));
     let percent = |key: &str| count(&own, key).map(|n| n.min(100));
     let failures = count(&own, "max_failures").and_then(positive).or(p.max_failures);

@@ -43,8 +43,8 @@ impl Precedence {
         }
     }
 
-    /// Encodes this Gateway API rank as a rule `Priority`, with enough decimal digits per criterion for the API's limits. The value does
-    /// not depend on other rules, so routes can be written individually.
+    /// Encodes this Gateway API rank as a rule's `Priority`, by concatenating the criteria as fixed-width decimal fields. The value does
+    /// not depend on other rules, so each route can be written on its own.
     pub fn as_priority(self) -> i64 {
         let criteria = [
             (self.hostname, 1000),

@@ -125,7 +125,7 @@ impl Resources {
         };
         match plans.unsupported_in(&plan, &self.extensions) {
             Some(setting) => self.close_cluster(&name, &setting),
-            // Another upstream that shares a closed cluster must not reopen it.
+            // The cluster already fails closed. A second upstream that shares it must not overwrite it with a working cluster.
             None if plans.is_closed(&name) => {}
             None => self.store(Kind::Cluster, name, &Plan::Cluster(Box::new(plan))),
         }
@@ -140,8 +140,8 @@ impl Resources {
         self.report_closed(Kind::Cluster, name, setting);
     }
 
-    /// Reports that a resource fails closed because of an unsupported setting. Also stops retaining previous resources, which would bypass
-    /// that setting.
+    /// Reports that a resource fails closed because of an unsupported setting. Also disables the fallback to previous resources, because
+    /// they would bypass that setting.
     pub(crate) fn report_closed(&mut self, kind: Kind, name: &str, setting: &str) {
         self.report(kind, name, closed_by(setting));
         self.keep_nothing();

@@ -1,7 +1,7 @@
 //! The parts of a service's router and route defaults that the service's own proxy applies.
 //!
-//! Only the caller knows which route a request matched, so it requests that route's fault injection through a header. The header can only
-//! select among the faults that the callee's own router defines.
+//! Only the calling proxy knows which route a request matched, so it sends a header that names the fault to inject. The header can select
+//! only the faults that the callee's own router defines.
 
 use crate::plan::routes::callee_fault;
 use proxy_plan::{Action, FAULT_HEADER, Fault, Filter, VirtualHost};

@@ -1,7 +1,7 @@
 //! Routing to named ports.
 //!
-//! The port name is part of the SNI, `PORT._port.SERVICE…`, so a gateway that does not know the port rejects the connection. Callers and
-//! gateways select only sidecars that list the port. An older sidecar, which ignores the SNI, therefore never gets such a connection.
+//! The port name is part of the SNI, `PORT._port.SERVICE…`, so a gateway that does not know the port rejects the connection. An older
+//! sidecar would ignore the SNI, so callers and gateways select only sidecars whose registration lists the port.
 
 use crate::{
     clusters::Clusters,
@@ -115,7 +115,7 @@ impl Clusters<'_> {
 fn to_port(mut chain: Chain, port: &str) -> Result<Chain, String> {
     let unreachable = || format!("the port {port:?} has no valid TLS server name");
     let Some(Node::Resolver(resolver)) = chain.nodes.get_mut(&chain.start) else { return Err(unreachable()) };
-    // The default sameness group may have added failover targets.
+    // Named ports do not fail over, so drop any failover targets that the default sameness group has added.
     resolver.failover.clear();
     chain.targets.retain(|id, _| *id == resolver.target);
     for target in chain.targets.values_mut() {

@@ -1,4 +1,5 @@
-//! Applies tracing to Envoy's HTTP listeners, including custom ones. Escape hatches take precedence over the plan.
+//! Applies tracing to Envoy's HTTP listeners, including custom ones. Escape hatches take precedence over the `Tracing` block of
+//! `proxy-defaults`.
 
 use crate::{
     input::Proxy,
@@ -18,8 +19,10 @@ use serde_json::Value as Json;
 pub(crate) struct TracingHatches {
     /// The parsed `envoy_listener_tracing_json` escape hatch.
     settings: Option<Json>,
-    /// The tracing provider, from central configuration or from `envoy_tracing_json`. The latter is taken as the proxy reported it at
-    /// startup. Envoy would reject a newer value, whose collector cluster is not in its bootstrap.
+    /// The tracing provider, from central configuration or from `envoy_tracing_json`.
+    ///
+    /// For `envoy_tracing_json`, this is the value that the proxy started with. Envoy would reject a newer value, because its bootstrap
+    /// lacks the new collector's cluster.
     provider: Option<Json>,
 }
 

@@ -41,8 +41,10 @@ impl Counterparts {
         ipv4.into_iter().flat_map(all).map(|(_, ipv6)| IpAddr::V6(*ipv6))
     }
 
-    /// Makes each filter chain also match the IPv6 counterparts of its addresses. The pairs are untrusted, because any service can register
-    /// one. An ambiguous IPv6 address is therefore blocked, and an address that a chain already matches is not reassigned.
+    /// Makes each filter chain also match the IPv6 counterparts of its IPv4 addresses.
+    ///
+    /// Any service can register a counterpart, so they are not trusted. An IPv6 address claimed for several IPv4 addresses is blocked, and
+    /// one that a chain already matches stays with that chain.
     pub(super) fn extend(&self, chains: &mut Vec<Chain>) {
         if self.0.is_empty() {
             return;

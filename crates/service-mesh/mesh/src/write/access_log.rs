@@ -17,7 +17,7 @@ fn log(plan: &AccessLog, name: &str) -> Json {
     json!({ "name": name, "typed_config": typed(&format!("envoy.extensions.access_loggers.{message}"), settings) })
 }
 
-/// The log of a network filter or of the admin interface.
+/// Encodes the access log of a network filter or of Envoy's admin interface.
 pub(crate) fn of_filter(plan: &AccessLog) -> Json {
     log(plan, "Consul Listener Filter Log")
 }

@@ -133,7 +133,7 @@ pub(crate) fn assignment(cluster: &str, groups: &[Group]) -> Json {
     some(json!({ "cluster_name": cluster, "endpoints": groups, "policy": policy }))
 }
 
-/// Returns the panic threshold. An explicit zero is written only if a policy sets it.
+/// Encodes the panic threshold. A zero is written as an empty message, which is equivalent, unless a destination policy sets it.
 fn panic_threshold(plan: &Cluster) -> Option<Json> {
     let by_policy = plan.ejection.is_none_or(|ejection| ejection.by_policy);
     plan.panic_percent.map(|n| if n > 0 || by_policy { json!({ "value": n }) } else { json!({}) })

@@ -21,8 +21,8 @@ use serde_json::{Value as Json, json};
 const HIDDEN_PARENT: &str = r"(?i).*(?:/|%2f|%5c)(?:\.|%2e){2}(?:(?:/|%2f|%5c|;|%3b).*)?";
 /// Matches a canonical authority: an IPv6 address or a host without a trailing dot, followed by an optional port.
 const PLAIN_AUTHORITY: &str = r"(?:[^:;%'\[\]]*[^:;%'.\[\]]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
-/// Headers with which Envoy describes a request to the application. Envoy strips client-supplied values only with
-/// `use_remote_address`, if at all.
+/// Headers in which Envoy tells the application about the original request. A client could forge them, because Envoy does not reliably
+/// strip them.
 const ENVOY_HEADERS: [&str; 3] =
     ["x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address"];
 /// The HTTP/2 flow-control window for clients outside the mesh, in bytes.
@@ -57,7 +57,7 @@ impl Writer {
         };
         match plan.forwarded_for {
             None => {}
-            // Without `use_remote_address`, 0 trusted hops already selects the last `X-Forwarded-For` address.
+            // Subtract one, because without `use_remote_address` Envoy's count of 0 already selects the last `X-Forwarded-For` address.
             Some(ForwardedFor::Trust(hops)) => out["xff_num_trusted_hops"] = hops.saturating_sub(1).into(),
             Some(ForwardedFor::Append(hops)) => {
                 (out["use_remote_address"], out["xff_num_trusted_hops"]) = (true.into(), hops.into());
@@ -151,7 +151,8 @@ fn deny_ambiguous(host: bool) -> Json {
     rbac_filter("praetor.dot_segments", json!({ "rules": { "action": "DENY", "policies": policies } }))
 }
 
-/// Builds a filter that copies the caller's identity from [`XFCC`] to dynamic metadata. Its regexes nearly double Envoy's CPU time.
+/// Builds a filter that copies the caller's identity from [`XFCC`] to dynamic metadata. Add it only when needed, because its regexes nearly
+/// double Envoy's CPU time.
 fn caller_to_metadata() -> Json {
     const REGEX: &str = ".*URI=spiffe://([^/]+.[^/]+)(?:/ap/([^/]+))?/ns/([^/]+)/dc/([^/]+)/svc/([^/;,]+).*";
     let keys = ["trust-domain", "partition", "namespace", "datacenter", "service"];

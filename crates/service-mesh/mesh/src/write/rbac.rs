@@ -65,7 +65,7 @@ impl Writer {
     pub(crate) fn rules(self, access: &Access) -> Json {
         let (default, mut policies) = (access.default, Policies::default());
         let (mut layer4, mut unidentified) = (Vec::new(), None);
-        // Collects the callers that have no permissions, grouped by their entry's JWT requirement.
+        // Collects the callers whose intentions have no L7 permissions, grouped by their entry's JWT requirement.
         let mut by_token = BTreeMap::new();
         for (place, (rule, mut callers)) in access.rules.iter().zip(effective(access)).enumerate() {
             let (token, permissions) = match &rule.decision {
@@ -157,8 +157,8 @@ fn range(network: &IpNet) -> Json {
     json!({ "address_prefix": network.addr().to_string(), "prefix_len": network.prefix_len() })
 }
 
-/// Matches clients in `network`. An IPv4-mapped address matches only IPv4 networks, although Envoy parses it as IPv6. Dual-stack proxies
-/// write such addresses into `X-Forwarded-For`.
+/// Matches clients in `network`, treating an IPv4-mapped IPv6 address as IPv4. Dual-stack proxies write such addresses into
+/// `X-Forwarded-For`, and Envoy parses them as IPv6.
 fn client_address(network: IpNet) -> Condition {
     let within = |network: IpNet| Condition::matcher(json!({ "remote_ip": range(&network) }));
     let mapped = |v4: Ipv4Net| IpNet::new_assert(v4.addr().to_ipv6_mapped().into(), v4.prefix_len() + 96);

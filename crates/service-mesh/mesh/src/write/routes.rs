@@ -212,7 +212,7 @@ fn redirect(plan: &Redirect) -> Json {
         308 => "PERMANENT_REDIRECT",
         _ => "MOVED_PERMANENTLY",
     };
-    // An HTTPS redirect omits fields that have Envoy's default values.
+    // For an HTTPS redirect, omit `strip_query` and `response_code` if they have Envoy's default values.
     some(json!({
         "https_redirect": plan.https.then_some(true),
         "scheme_redirect": plan.scheme,

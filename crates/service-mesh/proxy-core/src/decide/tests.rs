@@ -58,7 +58,7 @@ fn statuses<const N: usize>(filters: Json, host: Json, lines: [&str; N]) -> [u16
     lines.map(|line| chain.status(line, &[]))
 }
 
-/// Rules that allow only `GET`, without a certificate.
+/// Access rules that allow only `GET` requests from plaintext callers.
 fn only_get() -> Json {
     let decision =
         json!({ "Conditional": { "permissions": [{ "when": { "Method": ["GET"] }, "allow": true }] } });

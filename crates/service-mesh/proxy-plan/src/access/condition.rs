@@ -33,7 +33,7 @@ pub enum Condition {
         name: Str,
         /// The value matcher; `None` only tests for presence.
         value: Option<Text>,
-        /// Inverts the result, except that a missing header never matches a `value`.
+        /// Whether to invert the match. If `value` is set, a missing header fails the match even when inverted.
         invert: bool,
     },
     /// Matches the request's host, ignoring case, port and trailing dot. The pattern may start or end with `*`.

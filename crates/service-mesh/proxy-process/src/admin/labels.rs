@@ -41,7 +41,8 @@ pub(super) fn destination(cluster: &str) -> Labels<'_> {
     out
 }
 
-/// The `consul_upstream_*` labels of `upstream.service.namespace.partition.datacenter` or `upstream_peered.service.namespace.peer`.
+/// Extracts the `consul_upstream_*` labels from a stat prefix such as `upstream.service.namespace.partition.datacenter` or
+/// `upstream_peered.service.namespace.peer`.
 pub(super) fn upstream(stat_prefix: &str) -> Labels<'_> {
     match Vec::from_iter(stat_prefix.split('.'))[..] {
         ["upstream", service, namespace, partition, datacenter] => {

@@ -140,7 +140,8 @@ fn scope_labels(kind: &str, owner: &str, tags: &Tags) -> Labels {
     // Deduplicate labels by name: a repeated label would make Prometheus reject the whole scrape.
     let mut all: BTreeMap<String, &str> =
         tags.fixed.iter().map(|(name, value)| (identifier(name), &**value)).collect();
-    // Truncate the name at its first dot, as Envoy does. Keep it whole if it yields no other labels, so that series stay distinct.
+    // Truncate the cluster or listener name at its first dot, as Envoy does. If no other labels were derived from the name, keep all of it
+    // so that series stay distinct.
     all.insert(own.to_owned(), owner.split('.').next().filter(|_| !derived.is_empty()).unwrap_or(owner));
     for (name, value) in derived {
         all.insert(format!("{family}{name}"), value);

@@ -60,7 +60,7 @@ fn groups(assignment: &Json) -> Vec<Group> {
         Some(Endpoint { host, port, healthy: text(value, "health_status") != "UNHEALTHY", weight })
     };
     let group = |(position, locality): (usize, &Json)| Group {
-        // Renumber the priorities, because a plan allows no gaps between them.
+        // Renumber the priorities, because the built-in proxy allows no gaps between them.
         priority: priorities.range(..priority(locality)).map(|_| 1).sum(),
         share: number(locality, "load_balancing_weight").map(|weight| (position.to_string().into(), weight)),
         endpoints: list(locality, "lb_endpoints").iter().filter_map(endpoint).collect(),

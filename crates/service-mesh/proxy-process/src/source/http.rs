@@ -1,4 +1,4 @@
-//! Fetches plans with blocking queries on the HTTP API. Each response contains all plans.
+//! Fetches the proxy's configuration with blocking queries on the HTTP API. Each response contains all resources.
 
 use super::{Retry, agent::Agent};
 use crate::{ProxyIdentity, RunError, Startup, legacy, plans::Plans, store::Encoded};
@@ -37,7 +37,7 @@ struct Versioned {
     plan: Box<RawValue>,
 }
 
-/// Watches and applies plans. Returns only on a fatal startup error.
+/// Watches and applies the proxy's configuration. Returns only on a fatal startup error.
 pub(super) async fn follow(plans: &Plans, agent: &Agent, identity: &ProxyIdentity) -> RunError {
     let (mut hash, mut retry, versions) = (None, Retry::new(RETRY_MAX), RandomState::new());
     tracing::info!(address = agent.client.shown(), "configuration source: HTTP API");
@@ -79,7 +79,7 @@ pub struct Fetched {
     pub omitted: BTreeSet<String>,
 }
 
-/// Gets all plans of a proxy. With the `hash` of an earlier response, it blocks until they change.
+/// Fetches all resources of a proxy. Given the `hash` of an earlier response, it blocks until they change.
 ///
 /// # Errors
 /// The agent is unreachable, or refuses.
@@ -131,7 +131,7 @@ async fn query(
     Ok((answer.hash.clone(), answer.ok()?))
 }
 
-/// Decodes a response. Plans converted from an older agent's resources use their hash as the version.
+/// Decodes a response. An older agent's Envoy resources are converted, and each gets its hash as its version.
 fn decode(body: &[u8], versions: &RandomState) -> serde_json::Result<Response> {
     let mut response: Response = serde_json::from_slice(body)?;
     if response.plan_format.is_none() {

@@ -25,9 +25,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(20) };
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// How often to check whether a NACKed listener has been bound since, and to reread the token file while awaiting the first response.
+/// The interval of two polls: for a NACKed listener's address becoming bound, and for a token file change before the first response.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum response size. It is large because the first response contains all plans.
+/// Maximum response size. It is large because the first response contains all resources.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Why a stream ended.
@@ -53,7 +53,7 @@ impl From<ReceiveError> for End {
     }
 }
 
-/// Watches and applies plans over xDS. Returns `Ok` only to fall back to the HTTP API of `agent`.
+/// Watches and applies the proxy's configuration over xDS. Returns `Ok` only if the caller should fall back to the HTTP API of `agent`.
 pub(super) async fn follow(plans: &Plans, source: &XdsSource, agent: Option<&Agent>) -> Result<(), RunError> {
     tracing::info!(address = %source.address, "configuration source: xDS");
     let mut retry = Retry::new(RETRY_MAX);
@@ -74,8 +74,8 @@ pub(super) async fn follow(plans: &Plans, source: &XdsSource, agent: Option<&Age
     }
 }
 
-/// Runs one xDS stream. Returns `Ok` if the stream must be reopened, to use a new token or to retract a NACK. A new stream is the only way
-/// to retract one, because xDS cannot ACK a response that was already NACKed.
+/// Runs one xDS stream. Returns `Ok` if the stream must be reopened, either to use a new token or to retract a NACK. xDS offers no way to
+/// retract a NACK within a stream.
 async fn stream(
     plans: &Plans,
     source: &XdsSource,
@@ -169,8 +169,10 @@ fn node(source: &XdsSource) -> Node {
     Node { id: source.id.clone(), metadata: Some(Struct { fields }), ..Node::default() }
 }
 
-/// Applies a response. The first response of a stream replaces the stored report and list of rejected resources. The agent resends both,
-/// because the proxy omits them from `initial_resource_versions`.
+/// Applies a response.
+///
+/// A stream's first response clears the stored rejections and the agent's report of omitted settings. The agent resends whatever still
+/// applies, because the proxy leaves both out of `initial_resource_versions`.
 async fn apply(plans: &Plans, response: &DeltaDiscoveryResponse, is_first: bool) -> Result<(), RunError> {
     let encoded = response.resources.iter().map(|resource| Encoded {
         key: &resource.name,

@@ -76,8 +76,8 @@ impl AsyncRead for Corked {
         if let Poll::Ready(Err(_)) = self.poll_send(cx) {
             (self.batch, self.is_dirty, self.is_scheduled) = (BytesMut::new(), false, false);
         }
-        // Publish the request count now. h2 reads only after decoding all complete frames, so it has processed every request scanned so
-        // far.
+        // Publish the request count before reading more. h2 reads only after it has decoded all complete frames, so by now it has accepted
+        // or rejected every request counted so far.
         if let Some(Inspector { frames, decoded }) = &self.inspector {
             decoded.store(frames.requests(), Relaxed);
         }

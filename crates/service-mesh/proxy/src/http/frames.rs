@@ -7,7 +7,7 @@ use hyper::body::Body;
 use std::{future::poll_fn, pin::Pin, sync::Arc, task::Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The minimum size charged per chunk, because a small chunk may keep a whole read buffer alive.
+/// The minimum number of bytes that a chunk counts against the queue limit, because a small chunk may keep a whole read buffer alive.
 const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 /// Queued data, with its permit from the connection's queue limit.

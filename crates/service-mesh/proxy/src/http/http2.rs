@@ -35,14 +35,14 @@ struct Windows {
     small_frames: usize,
 }
 
-/// Flow control windows for mesh clients. A downstream proxy multiplexes many clients, so stalled streams must not exhaust the connection
-/// window. Circuit breakers bound the number of such streams.
+/// HTTP/2 flow control windows for mesh clients. The connection window covers every stream's window, so that a few stalled streams cannot
+/// block the other requests that a calling proxy multiplexes. Circuit breakers bound the number of stalled streams.
 const MESH: Windows =
     Windows { stream: STREAM_WINDOW, connection: STREAMS_MAX * STREAM_WINDOW, small_frames: 64 << 20 };
 const EDGE: Windows = Windows { stream: 256 << 10, connection: 4 << 20, small_frames: 4 << 20 };
 /// Maximum response bytes that the built-in proxy queues per HTTP/2 client.
 const QUEUE_BYTES_MAX: usize = 512 << 10;
-/// Minimum allowance for stream resets: clients may open this many streams before they receive our SETTINGS.
+/// The lower bound of h2's limits on reset streams. Clients may open, and then reset, this many streams before they receive our SETTINGS.
 const RESETS_MIN: u32 = 100;
 
 fn settings(is_edge: bool, streams: u32) -> Builder {
@@ -70,7 +70,8 @@ pub(super) async fn serve(
     mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) {
     let limit = peer.edge.map_or(STREAMS_MAX, |edge| edge.streams.unwrap_or(u32::MAX >> 1));
-    // Disable the short idle timeout of a drain, because data may still be unsent. After a GOAWAY, h2 closes the connection itself.
+    // Exempt this connection from the short idle timeout that applies during a drain, because h2 may still hold unsent data. h2 closes the
+    // connection itself after the GOAWAY.
     peer.is_blocked.store(true, Relaxed);
     let decoded = Arc::<AtomicU64>::default();
     let frames = Frames::new(matches!(stream.socket().io, Io::Unix(_)));

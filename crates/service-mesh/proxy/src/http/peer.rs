@@ -26,7 +26,8 @@ use std::{
 use tokio::{sync::watch, time::Sleep};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Idle timeout while draining. An active client sends another request within this time, and the response tells it to close.
+/// The idle timeout during a drain. It gives an active client time to send one more request, whose response tells it to close the
+/// connection.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for receiving a request head at a sidecar.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);

@@ -15,7 +15,8 @@ use std::{
 
 /// Largest request body that the built-in proxy retries or mirrors.
 pub(super) const REPLAY_BYTES_MAX: usize = 1 << 20;
-/// How much of a body is buffered on routes without retries or mirrors, to resend a request that the upstream refused unprocessed.
+/// How much of a request body is buffered on routes without retries or mirrors. This allows a resend if the upstream refuses the request
+/// without processing it.
 pub(super) const RESEND_BYTES: usize = 64 << 10;
 /// The overhead charged per recorded chunk, which bounds the number of tiny chunks.
 const CHUNK_OVERHEAD: usize = 64;
@@ -40,7 +41,8 @@ pub(crate) struct Recording {
     reserved: Reserved,
     /// How many more body bytes may be buffered for retries and mirrors.
     room: usize,
-    /// Bytes remaining according to `Content-Length`. At 0 the body counts as ended, because an HTTP/1 upstream stops polling it then.
+    /// The bytes remaining according to `Content-Length`. At 0 the body is treated as ended, because hyper stops polling an HTTP/1 body at
+    /// that point.
     promised: Option<u64>,
     /// Whether a chunk was forwarded without being recorded.
     has_gap: bool,
@@ -98,7 +100,8 @@ impl Replayable {
         !recording.has_gap && !recording.is_broken
     }
 
-    /// Returns whether the body can be replayed. If so, invalidates the current reader, so that nothing more is read from the client.
+    /// Prepares to resend the body, and returns false if it cannot be replayed. On success the previous attempt's reader is invalidated, so
+    /// that it reads nothing more from the client.
     pub(super) fn rewind(&self) -> bool {
         let Self::Streamed(recording) = self else { return true };
         let mut recording = recording.lock();

@@ -1,4 +1,4 @@
-//! Certificates and keys, from plans and from files that may change.
+//! Certificates and keys, from the agent and from files that may change.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use parking_lot::Mutex;
@@ -24,7 +24,8 @@ pub(crate) struct Secrets {
     named: Mutex<BTreeMap<Str, SecretValue>>,
     /// The last contents of each referenced file.
     files: Mutex<BTreeMap<Str, Result<Str, String>>>,
-    /// The last valid certificate of each secret or file. It bridges the gap while a certificate and its key are replaced one at a time.
+    /// The last valid certificate of each secret or file. It stays in use during a rotation, while the certificate and its key do not match
+    /// yet.
     usable: Mutex<HashMap<Str, Arc<CertifiedKey>>>,
     generation: AtomicU64,
     environment: Arc<Environment>,

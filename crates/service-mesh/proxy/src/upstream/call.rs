@@ -49,7 +49,7 @@ pub(crate) struct Call<'a> {
     /// The address that the client dialed.
     pub(crate) destination: Option<SocketAddr>,
     pub(crate) rewrites_host: bool,
-    /// The snapshot that the route came from.
+    /// The configuration snapshot in which the request's route was found.
     pub(crate) earlier: Option<Arc<Snapshot>>,
     /// Endpoints to choose only if no other endpoint is available.
     avoided: Vec<u64>,
@@ -59,7 +59,7 @@ pub(crate) struct Call<'a> {
     awaited: Weak<Http2>,
 }
 
-/// The endpoints that failed to connect during one attempt, with their clusters.
+/// The endpoints that failed to connect during one attempt, each paired with its cluster.
 #[derive(Default)]
 struct Unreachable(Vec<(u64, u64)>);
 

@@ -1,4 +1,4 @@
-//! A cluster's plan and runtime state. Endpoints and metrics are preserved across plan updates.
+//! A cluster's configuration and runtime state. Endpoints and metrics are preserved across updates.
 
 use super::{Failure, dns, host::Host};
 use crate::{
@@ -57,7 +57,7 @@ pub(crate) struct Cluster {
     pub(super) tls: Cached<rustls::ClientConfig>,
     /// A generation number that changes with the TLS settings. Pooled connections from another generation are not reused.
     epoch: u64,
-    /// A serial number that increases with each plan update.
+    /// A serial number that increases with each update of the cluster's configuration.
     pub(super) serial: u64,
     /// Set once a DNS lookup has produced an endpoint, or all lookups have finished.
     pub(super) resolved: Option<Box<SetOnce<()>>>,
@@ -82,8 +82,8 @@ pub(super) struct Members {
 impl Cluster {
     pub(crate) fn new(common: &Arc<Common>, plan: Box<plan::Cluster>, previous: Option<&Self>) -> Arc<Self> {
         let kind = |plan: &plan::Cluster| std::mem::discriminant(&plan.discovery);
-        // Keep a DNS cluster's resolved addresses if it turns into a `Catalog` cluster. The agent sends that type while endpoints are
-        // loading.
+        // Keep a DNS cluster's resolved addresses if an update changes its discovery type to `Catalog`. The agent sends that type
+        // temporarily while it loads the endpoints.
         let awaits_names = |old: &Self| old.resolved.is_some() && plan.discovery == Discovery::Catalog;
         let alike = previous.filter(|old| kind(&old.plan) == kind(&plan) || awaits_names(old));
         let is_resolved = alike.and_then(|old| old.resolved.as_ref()).is_some_and(|done| done.initialized());
@@ -181,8 +181,8 @@ impl Cluster {
         self.plan.breakers.unwrap_or_default()
     }
 
-    /// Whether a client may select this cluster by SNI. The cluster must have its own endpoints and originate no TLS. Internal clusters,
-    /// such as the trace collector's, are excluded because their names have no dot.
+    /// Whether a client may select this cluster by SNI. The cluster must have its own endpoints and originate no TLS. Its name must also
+    /// contain a dot, which excludes internal clusters such as the trace collector's.
     pub(crate) fn passes_through(&self) -> bool {
         self.plan.name.contains('.')
             && self.plan.tls.is_none()
@@ -238,7 +238,8 @@ impl Cluster {
         }
     }
 
-    /// Reports a connect failure to outlier detection after its requests were cancelled. Clients often give up before the connect timeout.
+    /// Reports a connect failure to outlier detection when no request is waiting for the connection any more. This is needed because
+    /// clients often give up before the connect timeout.
     pub(super) fn observe_abandoned(&self, common: &Common, host: &Host, failure: &Failure) {
         if matches!(failure, Failure::Connect(_)) {
             self.observe(common, host, Observation::ConnectFailure, &mut common.rng());

@@ -93,7 +93,8 @@ impl Http1 {
     }
 }
 
-/// The unsent part of a request line whose target hyper cannot represent. hyper writes a stand-in of the same length, which this replaces.
+/// The unsent part of a request line whose target hyper cannot represent. hyper writes `masked`, a stand-in of the same length, and `real`
+/// is sent in its place.
 #[derive(Default)]
 struct RequestLine {
     masked: Bytes,

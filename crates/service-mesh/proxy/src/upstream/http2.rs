@@ -29,9 +29,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The assumed stream limit: how many requests may wait for the peer's first SETTINGS frame.
+/// The stream limit that is assumed until the upstream's first SETTINGS frame arrives. It bounds the requests that wait for that frame.
 const ASSUMED_STREAMS: usize = 100;
-/// Requests to send before the peer's SETTINGS frame, which some servers send only after the first request.
+/// The number of requests to send before the upstream's SETTINGS frame arrives. It is not zero, because some servers send SETTINGS only
+/// after the first request.
 const EARLY_STREAMS: usize = 1;
 /// The connection's receive window. It covers every stream's window, so that stalled streams cannot block other streams.
 const CONNECTION_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
@@ -52,7 +53,8 @@ pub(super) struct Http2 {
     settled: Arc<SetOnce<()>>,
     pub(super) streams: Gauge,
     responses: AtomicU64,
-    /// Limits the pings that cancelled requests trigger. It holds `responses + 1` as of the last such ping, or 0 if there was none.
+    /// The value of `responses + 1` when a cancelled request last triggered a ping, or 0 if none has. It limits such pings to one per
+    /// response.
     ping_requested_at: AtomicU64,
     closed: AtomicBool,
     /// Wakes the task that sends pings.
@@ -118,7 +120,7 @@ impl Http2 {
         self.state.get()?.as_ref().ok()?.local
     }
 
-    /// Reserves a stream, if the peer's and the plan's limits allow it.
+    /// Reserves a stream, if both the upstream's stream limit and the configured `limit` allow it.
     pub(super) fn reserve(&self, limit: Option<u32>) -> bool {
         let of_peer = match self.state.get() {
             Some(Ok(established)) if self.is_settled() => established.sender.current_max_send_streams(),

@@ -6,8 +6,8 @@ use proxy_plan::{Discovery, defaults};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
-/// Idle timeout of connections to the application. It is below the 2 s or more that common servers use, so that their close cannot race
-/// with a request.
+/// Idle timeout of connections to the application. Common servers close idle connections after 2 s or more, so the proxy closes first and
+/// never sends a request on a connection that the server is closing.
 const APPLICATION_IDLE: Duration = Duration::from_secs(1);
 /// Default idle timeout of upstream connections, except HTTP/1 to the application. It is shorter than the remote proxy's timeout.
 const IDLE: Duration = Duration::from_secs(300);
@@ -185,7 +185,8 @@ impl Lease {
         }
     }
 
-    /// Returns an HTTP/1 connection to the pool after a complete response. Reuse waits until the request is fully sent, too.
+    /// Returns an HTTP/1 connection to the pool after a complete response. If the request is still being sent, that happens once it is
+    /// complete.
     pub(crate) fn release(mut self, common: &Arc<Common>) {
         let Some(Link::Http1(mut connection)) = self.link.take_if(|link| matches!(link, Link::Http1(_)))
         else {

@@ -4,7 +4,8 @@ use crate::stats::{ClusterStats, Counter, Gauge};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The per-endpoint counters that connections share. The pool is kept elsewhere, so that removing an endpoint closes its connections.
+/// The counters that all connections to one endpoint share. They are separate from the connection pool, so that removing the endpoint drops
+/// the pool and closes its connections.
 #[derive(Default)]
 pub(super) struct Load {
     pub(super) connections: Gauge,

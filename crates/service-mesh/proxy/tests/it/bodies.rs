@@ -186,7 +186,7 @@ async fn a_drain_waits_for_a_slow_download() {
         .unwrap();
     rig.proxy.drain(proxy::Drain { stop_accepting: true, ..Default::default() });
     tokio::time::pause();
-    // With default socket buffer sizes, the end of the body is still buffered in the proxy.
+    // The drain must wait here: with default socket buffer sizes, the proxy still holds the end of the body.
     let _ = timeout(std::time::Duration::from_secs(10), rig.proxy.idle()).await;
     tokio::time::resume();
     let mut received = Vec::new();

@@ -150,7 +150,7 @@ async fn no_byte_stream_gets_a_request_past_the_rules() {
     let (mut rng, mut forwarded) = (SmallRng::seed_from_u64(seed), 0);
     for _ in 0..streams {
         let (bytes, mut client) = (generate(&mut rng), rig.connect("in").await);
-        // Append a forbidden request. While it is buffered, the proxy does not treat the client's EOF as a cancellation.
+        // Append a request that the rules deny. While the proxy has it buffered, the client's EOF does not cancel the preceding requests.
         client.write_all(&[&bytes[..], HIDDEN.as_bytes()].concat()).await.unwrap();
         client.shutdown().await.unwrap();
         let _ = timeout(TIMEOUT, client.read_to_end(&mut Vec::new())).await.unwrap();

@@ -7,7 +7,7 @@ use types::{
     names::fold,
 };
 
-/// The `ExternalServices` of a route, by folded name.
+/// The `ExternalServices` of a route, by lowercase name.
 #[derive(Default)]
 pub struct Externals<'a>(BTreeMap<Str, &'a ExternalService>);
 

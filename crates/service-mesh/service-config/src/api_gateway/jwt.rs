@@ -29,8 +29,9 @@ pub fn route_jwt(filters: &HttpFilters) -> Option<IntentionJwt> {
 
 /// Returns a rule's effective JWT requirement at a listener.
 ///
-/// The rule's requirement replaces the listener's default. The listener's override then determines the providers, and replaces the claims
-/// that it names. A provider's other required claims are kept, so an override never widens access by omission.
+/// The rule's requirement, if any, replaces the listener's default. If the listener also has an override, only the override's providers are
+/// accepted, and its claims win. Claims that the override does not name stay required for the same provider, so an override cannot widen
+/// access by omitting them.
 pub fn effective_jwt(listener: &ApiGatewayListener, filters: &HttpFilters) -> Option<IntentionJwt> {
     let base = route_jwt(filters).or_else(|| default_jwt(listener).cloned());
     let Some(overriding) = override_jwt(listener) else { return base };

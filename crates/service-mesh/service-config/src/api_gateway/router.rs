@@ -6,8 +6,10 @@ use types::entry::{
     Split,
 };
 
-/// Returns the port to set on a redirect that names none, or `None` if Envoy would choose the right port itself. The Gateway API requires
-/// the scheme's port, or else the listener's. Envoy keeps the request's port, unless the host is replaced or the port is 80 or 443.
+/// Returns the port to set on a redirect that has none configured, or `None` if Envoy would choose the right port itself.
+///
+/// The Gateway API requires the default port of the redirect's scheme, or the listener's port if no scheme is set. Envoy instead keeps the
+/// request's port, unless the host is replaced or the port is 80 or 443.
 pub fn redirect_port(scheme: &str, replaces_host: bool, listener: u32) -> Option<u32> {
     match (scheme, replaces_host) {
         _ if matches!(listener, 80 | 443) => None,

@@ -27,7 +27,7 @@ use types::{
 
 /// Maximum splitter nesting depth, and maximum consecutive redirects. Far above practical use, it bounds the cost of compilation.
 const STEPS_MAX: usize = 64;
-/// Maximum splits in a flattened splitter, since each has at least 0.01%.
+/// Maximum number of splits in a flattened splitter. It follows from the smallest possible weight, 0.01%.
 pub const SHARES_MAX: usize = 10_000;
 
 /// Why entries do not form a usable chain. The message is returned to clients.
@@ -128,7 +128,8 @@ impl TargetRef {
         resolver.and_then(|r| r.failover.get(&self.subset).or_else(|| r.failover.get("*")))
     }
 
-    /// Builds a reference relative to this one.
+    /// Returns a copy of this target reference with the given fields replaced. Empty arguments keep the current values, but the subset is
+    /// cleared if the service or tenancy changes.
     fn to(&self, owner: Tenancy, service: &str, subset: &Str, datacenter: &Str, peer: &Str) -> Self {
         let mut out = self.clone();
         if !service.is_empty() && fold(service) != fold(&self.service) {

@@ -1,7 +1,7 @@
 //! The customization hash of a chain with overrides.
 //!
-//! Dashboards and scripts hard-code some values (`c225dc1c` means local mesh gateways), so it matches `mitchellh/hashstructure` for a
-//! struct of the three overrides: FNV-1 over names and values, combined by XOR.
+//! It must equal Consul's, because dashboards and scripts hard-code some values (`c225dc1c` means local mesh gateways). Consul applies
+//! `mitchellh/hashstructure` to a struct of the three overrides: FNV-1 over names and values, combined by XOR.
 
 use super::Overrides;
 use types::{Str, hash::fnv1};

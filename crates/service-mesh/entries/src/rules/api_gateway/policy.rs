@@ -35,7 +35,8 @@ pub(super) fn check_listeners(listeners: &[ApiGatewayListener]) -> Checked {
     Ok(())
 }
 
-/// Checks two listeners for conflicts. Listeners that share a port must have matching settings, and a redirect needs its own port.
+/// Checks two listeners for conflicts. If they share a port, their settings must match. Otherwise, `l`'s `TLS.RedirectFrom` port must not
+/// be used by `other`.
 fn check_pair(l: &ApiGatewayListener, other: &ApiGatewayListener) -> Checked {
     let (a, b) = (&l.tls, &other.tls);
     if l.port != other.port {

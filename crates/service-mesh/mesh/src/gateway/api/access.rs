@@ -33,7 +33,7 @@ pub(super) struct Guard<'a> {
     has_access: bool,
     /// Whether the listener's own rules depend on JWTs.
     always_verifies: bool,
-    /// Whether the requirements vary by path or host.
+    /// Whether the JWT and access requirements vary by request path or host.
     varies: bool,
 }
 

@@ -40,7 +40,7 @@ impl Served {
         self.placeholders.values().any(|cluster| cluster == UNRESOLVED)
     }
 
-    /// Returns the chain without its placeholders, whose clusters are already added.
+    /// Returns the discovery chain without the placeholder services that stand for other backends. Those backends already have clusters.
     pub(super) fn without_placeholders(self) -> Chain {
         let Self { mut chain, placeholders, .. } = self;
         let is_placeholder =

@@ -98,7 +98,7 @@ impl Gateway<'_> {
         TcpService { name: service, port, .. }: &TcpService,
     ) -> Result<Option<Handler>, String> {
         if let Some(external) = Externals::of(route).get(service) {
-            // If the cluster does not exist, the gateway closes the connection.
+            // An unresolved external service gets a cluster name that does not exist, so the gateway closes its connections.
             let cluster = self.add_external(out, route, external);
             return Ok(Some(tcp_proxy(&format!("upstream.external.{}", external.name), &cluster, self.logs)));
         }

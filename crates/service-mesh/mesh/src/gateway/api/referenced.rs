@@ -12,7 +12,7 @@ use types::{
 const ROUTES: [EntryKind; 2] = [EntryKind::HttpRoute, EntryKind::TcpRoute];
 const CERTIFICATES: [EntryKind; 2] = [EntryKind::InlineCertificate, EntryKind::FileSystemCertificate];
 
-/// The entries, with the gateway's namespace first and the rest sorted by namespace and name.
+/// The route and certificate entries. Those in the gateway's namespace come first, and the rest are sorted by namespace and name.
 pub(super) struct Referenced(Vec<Arc<ConfigEntry>>);
 
 impl Referenced {

@@ -57,8 +57,7 @@ impl Gateway<'_> {
                     jwt: effective_jwt(port.listener, &rule.filters),
                     access: &rule.filters.access,
                 };
-                // Keep a rule that the gateway answers itself even if its route is not accepted, because the rule may exist to block
-                // requests.
+                // Keep a redirect or direct-response rule even if its route is not accepted, because the rule may exist to block requests.
                 let rule = match accepted || rule.responds() {
                     true => Cow::Borrowed(rule),
                     false if rule.authenticates() => Cow::Owned(unavailable(rule)),

@@ -33,7 +33,7 @@ const PREFIX: &str = "exported~";
 
 pub(super) struct Exports<'a> {
     pub(super) gateway: &'a Gateway<'a>,
-    /// The gateway's partition, as the tenancy of its default namespace.
+    /// The gateway's partition, paired with the `default` namespace.
     pub(super) partition: &'a Tenancy,
     pub(super) roots: &'a CaRoots,
     pub(super) mesh: Option<&'a Mesh>,
@@ -134,8 +134,8 @@ impl Exports<'_> {
         let protocol = if protocol == "grpc" { "http2" } else { protocol };
         let mut http = http::routed(stat_prefix, protocol, Routes::Named(route.into()), self.gateway.logs);
         http::accept_from_mesh(&mut http, self.mesh, Via::Peer);
-        // Reject a certificate that has a second URI, or `x-forwarded-client-cert` separators in its URI. Either could spoof the caller
-        // identity that sidecars and applications read from that header.
+        // Reject a client certificate that has a second URI SAN, or whose URI contains `x-forwarded-client-cert` separators. Such a
+        // certificate could spoof the caller identity in that header, which sidecars and applications trust.
         http.filters = [&[Filter::OnlyCallers(peer.services().into())], filters].concat();
         paths::protect_gateway(&mut http, self.mesh, false);
         Handler::Http(http)
@@ -180,7 +180,7 @@ impl Exports<'_> {
     }
 }
 
-/// Rejects a chain with a name that Envoy would treat as a wildcard server name.
+/// Rejects a discovery chain in which a service name contains `*`, because Envoy would treat its SNI as a wildcard.
 fn checked(chain: Chain) -> Result<Chain, String> {
     match chain.service.contains('*') || chain.targets.keys().any(|id| id.contains('*')) {
         true => {

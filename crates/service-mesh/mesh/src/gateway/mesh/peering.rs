@@ -69,8 +69,8 @@ impl Gateway<'_> {
         routes.collect()
     }
 
-    /// Returns the peerings that a gateway in partition `own` serves. In the default partition, which holds the servers, this includes the
-    /// peerings of all partitions.
+    /// Returns the peerings that a gateway in partition `own` serves. A gateway in the default partition serves those of all partitions,
+    /// because the servers are in that partition.
     fn peerings(&self, own: &Tenancy) -> Vec<Arc<Peering>> {
         let mut partitions = vec![Str::new(own.partition())];
         if own.is_default()

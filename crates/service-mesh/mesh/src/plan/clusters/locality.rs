@@ -81,8 +81,10 @@ pub(crate) fn reorders(policy: &FailoverPolicy) -> bool {
     policy.mode == "order-by-locality" || !policy.regions.is_empty()
 }
 
-/// Returns a failover target's sort key, based on its nearest instance. The regions listed in `Regions` sort in order, before unlisted
-/// ones. With `order-by-locality`, the caller's zone and region sort first, unless `Regions` lists that region.
+/// Returns a failover target's sort key, based on its nearest instance. The regions in the policy's `Regions` sort in that order, before
+/// all others.
+///
+/// With `order-by-locality`, the caller's zone and then its region sort first, unless `Regions` gives the caller's region a position.
 pub(crate) fn failover_distance(
     policy: &FailoverPolicy,
     caller: &Locality,

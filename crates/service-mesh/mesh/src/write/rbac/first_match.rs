@@ -18,7 +18,8 @@ pub(super) struct Rule {
 
 /// Builds a condition that evaluates to the result of the first matching rule, or to false if no rule matches.
 pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
-    // Group rules with the same result into fewer runs. A rule may move to the front unless it overlaps an earlier, opposite rule.
+    // Reorder the rules so that those with the same result are adjacent. A rule may move to the front only if it overlaps no earlier rule
+    // with the opposite result.
     let mut earlier = [Scopes::default(), Scopes::default()];
     let (mut ordered, rest): (Vec<_>, Vec<_>) = rules.into_iter().partition(|rule| {
         earlier[usize::from(rule.result)].insert(&rule.scope);

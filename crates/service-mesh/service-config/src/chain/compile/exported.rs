@@ -40,8 +40,10 @@ impl ExportValidator {
         })
     }
 
-    /// Rejects a change that gives an exported TCP service a new target. The gateway passes TCP through, so the peer verifies the target's
-    /// identity itself. It would refuse the new target until that identity has been replicated to it.
+    /// Rejects a change that gives an exported TCP service a new target.
+    ///
+    /// The mesh gateway passes TCP through, so the peer's proxies verify the target's SPIFFE ID themselves. They would reject the new
+    /// target until its ID has been replicated to the peer.
     ///
     /// # Errors
     /// The change gives a TCP service a new target.
@@ -106,7 +108,8 @@ impl ExportValidator {
             return *known;
         }
         let ((target, resolver), _) = compiler.locate(target_ref.clone()).ok()?;
-        // An exported service may fail over to peers and partitions: only local callers use that failover, not the mesh gateway.
+        // Failover to peers and partitions is allowed in an exported service, because only local callers use it and the mesh gateway does
+        // not.
         let failover =
             target.failover(resolver).map(|f| compiler.target_refs(&target, f)).unwrap_or_default();
         let violation = if !target.peer.is_empty() {

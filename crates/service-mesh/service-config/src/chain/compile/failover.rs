@@ -38,7 +38,8 @@ impl<'a> Compiler<'_, 'a> {
     ) -> Result<Vec<Found<'a>>, String> {
         let view = self.view.of(&from.owner);
         let Some(failover) = failover else {
-            // Treat an empty datacenter as local. It means that dependencies are being collected, and those must cover every datacenter.
+            // The request has no datacenter while its dependencies are being collected. Treat every target as local then, so that the
+            // dependencies cover any datacenter.
             let datacenter = self.request.datacenter;
             let local = from.peer.is_empty() && (datacenter.is_empty() || from.datacenter == datacenter);
             let external = view.defaults(&from.service).is_some_and(|d| !d.external_sni.is_empty());
@@ -55,8 +56,8 @@ impl<'a> Compiler<'_, 'a> {
         Ok(out)
     }
 
-    /// Resolves the service at each sameness group member. A member's own redirect to a group is not followed, because usually all members
-    /// have one.
+    /// Resolves the service at each member of a sameness group. If a member redirects the service to a sameness group, that redirect is not
+    /// followed. Typically every member has such a redirect, so following it would loop.
     fn members(&self, local: &TargetRef, members: Vec<Member>) -> Vec<Found<'a>> {
         let none = Str::default();
         let target_ref = |member| match member {

@@ -80,7 +80,7 @@ impl Validator {
         let Some(splitter) = compiler.view.of(owner).splitter(service) else {
             return self.resolver(compiler, compiler.target_ref(owner, service, ""));
         };
-        // Check that the chain's protocol equals the splitter's. The cached result below is then valid for any chain.
+        // Check the protocol before consulting the cache, because cached sizes are shared by all chains whatever their protocol.
         compiler.join_splitter(owner, service).ok()?;
         let key = (owner.clone(), fold(service));
         if let Some(size) = self.splitters.get(&key) {
