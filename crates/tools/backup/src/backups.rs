@@ -54,7 +54,7 @@ pub struct Backups<'a> {
     pub(crate) role: Cell<Role>,
     /// Notified when the role or a destination's status changes.
     pub(crate) changed: Notify,
-    /// The snapshot that a destination is storing.
+    /// The snapshot being stored, which other destinations may reuse. It is freed once no destination uses it.
     current: Mutex<Weak<Snapshot>>,
 }
 

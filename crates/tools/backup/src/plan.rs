@@ -28,8 +28,10 @@ impl Stored {
     }
 }
 
-/// Returns a backup's file name. It matches Consul's pattern `consul-*.snap`, which storage policies rely on. The suffix keeps retention
-/// from deleting the backups of Consul's snapshot agent, which may be the only ones that Consul can restore.
+/// Returns a backup's file name, which matches Consul's pattern `consul-*.snap` because storage policies rely on it.
+///
+/// The `-praetor` suffix marks the files that retention may delete. Backups by Consul's snapshot agent must be kept, because Consul may be
+/// unable to restore any others.
 pub(crate) fn name(id: u64) -> String {
     format!("{NAME_PREFIX}{id:019}-praetor.snap")
 }

@@ -111,7 +111,7 @@ impl Ca {
                 ..Default::default()
             })
         });
-        // A secondary datacenter may lack a usable key, because it can get a new intermediate from the primary.
+        // A missing key is not an error in a secondary datacenter, which can get a new intermediate CA from the primary.
         let is_secondary = self.keys.iter().any(|key| !key.root_pem.is_empty());
         found.or_else(|| is_secondary.then(CaProviderState::default)).ok_or_else(|| {
             let (kind, bits) = (&active.private_key_type, active.private_key_bits);

@@ -132,8 +132,8 @@ impl Pending {
                     record.text("Key")? == "intention-format" && record.text("Value")? == "config-entry";
                 Ok(())
             }
-            // Drop tombstones, but count their indexes towards the snapshot's highest index. That keeps query indexes from going backwards
-            // after the restore, which is all that tombstones are for.
+            // Drop KV tombstones, but count their indexes towards the snapshot's highest index. Tombstones only keep query indexes from
+            // going backwards, and the highest index does the same after a restore.
             Kind::Tombstone => out.index_of(&record).map(|_index| ()),
             // Safe to skip: free virtual IPs are recomputed, federation states are republished, and incomplete chunked writes were
             // never acknowledged.

@@ -146,7 +146,7 @@ impl Peerings {
     pub(crate) fn peering(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
         let read: PeeringMessage = decode(record)?;
         let deleted_at_s = read.deleted_at.and_then(|at| u64::try_from(at.seconds).ok()).filter(|s| *s > 0);
-        // Praetor does not persist whether a peering's stream is active or failing.
+        // Map Consul's active and failing states to `Establishing`, because Praetor does not persist the health of a peering's stream.
         let state = match read.state {
             TERMINATED => PeeringState::Terminated,
             state if state == DELETING || deleted_at_s.is_some() => PeeringState::Deleting,

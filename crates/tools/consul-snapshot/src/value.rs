@@ -141,7 +141,7 @@ impl Decoder<'_> {
     fn pair(&mut self, depth: usize) -> Result<(Str, Value)> {
         let key = match self.value(depth)? {
             Value::Raw(text) => Str::new(String::from_utf8_lossy(&text)),
-            // A bound API gateway's services are keyed by maps instead of strings; use the key's `Name` field.
+            // In `bound-api-gateway` entries, the keys of the service map are themselves maps. Use their `Name` field as the key.
             other => other.text("Name").unwrap_or_default(),
         };
         Ok((key, self.value(depth)?))

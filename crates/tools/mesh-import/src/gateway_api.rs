@@ -250,8 +250,8 @@ impl<'a> Routes<'_, '_, 'a> {
     fn write_services(self) {
         for (service, (mut routes, protocol)) in self.services {
             let Some(origin) = routes.first().map(|route| route.field.object) else { continue };
-            // Add a catch-all 404 route for each consumer namespace. Its routes replace the producer's, so unmatched requests must not fall
-            // through.
+            // Add a catch-all 404 route for each namespace that has consumer routes. Consumer routes replace the Service's own (producer)
+            // routes, so unmatched requests must not fall through to those.
             let consumers: BTreeMap<_, _> =
                 routes.iter().filter_map(|r| Some((r.callers.first()?.namespace.clone(), r))).collect();
             let closing = |route: &Route<'a>| Route {

@@ -15,8 +15,9 @@ use types::names::DEFAULT;
 /// The maximum total size of the input.
 pub const INPUT_BYTES_MAX: usize = 128 << 20;
 
-/// The App Mesh kinds, each with its key in the AWS CLI's `describe` output. A kind's name field is that key plus `Name`. The order
-/// matters: a document has the first kind whose name field it contains.
+/// The App Mesh kinds, each with its key in the AWS CLI's `describe` output.
+///
+/// The order matters. A document's kind is the first one for which it has the field `<key>Name`, such as `routeName`.
 const AWS_KINDS: [(&str, &str); 7] = [
     ("Route", "route"),
     ("GatewayRoute", "gatewayRoute"),

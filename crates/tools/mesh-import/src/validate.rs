@@ -173,7 +173,7 @@ pub(crate) fn blocks(policy: &RoutePolicy) -> bool {
         || policy.fault.as_ref().is_some_and(|fault| fault.abort.is_some())
 }
 
-/// How many hosts and parents [`restrict`] validates again.
+/// The number of hostnames and parent references that [`restrict`] revalidates, summed over the rules of an `http-route`.
 fn retries(entry: &ConfigEntry) -> usize {
     let EntryBody::HttpRoute(route) = &entry.body else { return 0 };
     route.rules.len().saturating_mul(route.hostnames.len() + route.parents.len())

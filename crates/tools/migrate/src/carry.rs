@@ -28,7 +28,7 @@ pub(crate) struct Profile {
 pub(crate) struct Route<'a> {
     pub(crate) source: &'a Profile,
     pub(crate) dest: &'a Profile,
-    /// Whether the copy reads ACL objects, which is needed to compare links to them.
+    /// Whether the copy includes ACL objects. Links to ACL objects can be compared only if it does.
     pub(crate) acls: bool,
     pub(crate) now_ms: u64,
 }
@@ -120,7 +120,7 @@ fn enterprise_field(value: &Value) -> Option<&str> {
     }
 }
 
-/// Returns false for unparsable rules, which Praetor's server rejects anyway.
+/// Whether the ACL rules contain a namespace or partition block. Returns false for unparsable rules, which Praetor rejects anyway.
 fn has_tenancy_blocks(rules: &str) -> bool {
     acl::rules::read(rules, &Tenancy::default()).is_ok_and(|rules| rules.has_tenancy_blocks)
 }

@@ -68,7 +68,7 @@ pub(crate) const KINDS: [(Kind, &str, Group); 12] = [
 ];
 
 impl Kind {
-    /// The kinds that exist only with ACLs. Tokens are last: see `read::access`.
+    /// The kinds that exist only with ACLs. Tokens are last, because `read::access` must read them after the objects that they link to.
     pub(crate) const ACL: [Self; 5] =
         [Self::Policy, Self::Role, Self::AuthMethod, Self::BindingRule, Self::Token];
 

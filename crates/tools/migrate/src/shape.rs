@@ -169,7 +169,7 @@ fn in_order(kind: Kind, scope: &Scope, mut row: Value, order: Order) -> Option<(
     Some((Id::new(kind, scope, &name), object))
 }
 
-/// Converts a namespace. For the `default` namespace, only its ACL defaults are copied, so it counts as absent if it has none.
+/// Converts a namespace. Of the `default` namespace, only the default policies and roles are copied; returns `None` if it has neither.
 fn namespace(scope: &Scope, mut row: Value, order: Order) -> Option<Object> {
     let mut acls = row["ACLs"].clone();
     let mut needs = links(&mut acls, "PolicyDefaults", Kind::Policy, scope, order);
@@ -232,8 +232,8 @@ fn query(scope: &Scope, row: Value) -> (Id, Object) {
     (id, query)
 }
 
-/// Whether an agent runs on `node`, a row of `/v1/internal/ui/nodes`. Also checks the node metadata, which can appear before the
-/// `serfHealth` check.
+/// Whether an agent runs on `node`, a row of `/v1/internal/ui/nodes`. An agent's node metadata counts too, because it can be registered
+/// before the `serfHealth` check.
 pub(crate) fn has_agent(node: &Value) -> bool {
     items(&node["Checks"]).iter().any(|check| text(check, "CheckID") == "serfHealth")
         || node["Meta"].get("consul-network-segment").is_some()

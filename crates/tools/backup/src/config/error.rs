@@ -10,7 +10,7 @@ pub enum ConfigError {
     /// A file or directory cannot be read.
     #[error(transparent)]
     Read(#[from] TextError),
-    /// These directories contain no configuration file, and no other was given.
+    /// The listed directories contain no configuration file, and no file was given directly.
     #[error("no .hcl or .json file in {}", .0.join(", "))]
     NoFiles(Vec<String>),
     /// A file is neither HCL nor JSON.

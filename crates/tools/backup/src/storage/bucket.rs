@@ -19,8 +19,7 @@ use object_store::{
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// The part size of a multipart upload, of which each destination buffers one. At this size, the largest archive fits in S3's limit of
-/// 10,000 parts.
+/// The part size of a multipart upload. Each destination buffers one part. The largest archive must fit in S3's limit of 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
 /// The timeout for sending one part of a multipart upload, and for a stalled response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);

@@ -1,4 +1,5 @@
-//! Credentials that `object_store` lacks: AWS profiles and roles, and Google's federation and impersonation.
+//! Credential sources that `object_store` does not support: AWS profiles and roles, and Google's identity federation and service account
+//! impersonation.
 
 use cloud_credentials::aws::{AwsSource, aws_credentials};
 use object_store::{

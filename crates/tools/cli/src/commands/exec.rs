@@ -271,7 +271,7 @@ enum ResultKey {
 struct Seen(BTreeSet<String>);
 
 impl Seen {
-    /// Returns the unseen keys: acknowledgements first, then output in order, then exit codes.
+    /// Returns the job's result keys that were not seen before: acknowledgements first, then output chunks in order, then exit codes.
     fn fresh(&mut self, base: &str, keys: Vec<String>) -> Vec<ResultKey> {
         let mut out = Vec::new();
         for key in keys {

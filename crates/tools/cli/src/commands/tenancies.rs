@@ -303,8 +303,8 @@ fn fetch(client: &Client, kind: &TenancyKind, name: &str) -> Result<Option<Answe
         .map_err(Failure::request(format!("Error reading {} {}", kind.noun.to_lowercase(), quote(name))))
 }
 
-/// Applies the flags to a partition or namespace definition. `merge` says whether to merge, instead of replace, its metadata and its ACL
-/// defaults.
+/// Applies the flags to a partition or namespace definition. `merge` is `[metadata, ACL defaults]`: true merges the new values into the
+/// existing ones, and false replaces them.
 fn apply_flags(session: &Context<'_, '_>, object: &mut Map<String, Value>, merge: [bool; 2]) {
     let flags = &session.flags;
     let [merge_meta, merge_acls] = merge;

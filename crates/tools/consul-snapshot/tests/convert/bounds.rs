@@ -40,8 +40,8 @@ fn the_report_is_bounded() {
     );
 }
 
-/// Changes bytes in a few adjacent records of a real snapshot. `load` panics if servers could not load a converted state.
-/// `MUTATIONS` sets the number of inputs.
+/// Corrupts bytes in a few adjacent records of a real snapshot. If the conversion accepts the input, a server must be able to load the
+/// result. The `MUTATIONS` environment variable sets the number of inputs.
 #[test]
 fn mutated_records_never_panic() {
     let (original, mut ends) = (unpack("rich.snap"), Vec::new());

@@ -93,8 +93,8 @@ pub(super) fn convert<'a>(
     }
 }
 
-/// Returns the gateways that select a namespace. If the selector or the namespace's labels are missing, a gateway selects only its
-/// own namespace.
+/// Returns the gateways whose namespace selector matches `namespace`. If a gateway has no selector, or the labels that it needs are
+/// unknown, the gateway matches only its own namespace.
 fn selecting(cx: &Context<'_>, gateways: &[Gateway<'_>], namespace: &str) -> Vec<usize> {
     let object = cx.cluster.namespaces.get(namespace);
     let mut labels = object.map(|object| object.root().at("metadata.labels").labels()).unwrap_or_default();

@@ -109,7 +109,7 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
             Discovery::Host { name, host, .. } => (name, host.as_str()),
         };
         let service = names.unique(wanted, fallback);
-        // An unresolved node could be another subset of this service.
+        // Use subsets if any virtual node could not be evaluated from its template, because that node may belong to this service too.
         let has_subsets = !cx.objects(UNRESOLVED, "VirtualNode").is_empty()
             || members.iter().any(|(_, attributes)| *attributes != members[0].1);
         let mut subset_names = ServiceNames::default();

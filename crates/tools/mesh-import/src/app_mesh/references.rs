@@ -131,7 +131,7 @@ impl ServiceNames {
         }
     }
 
-    /// Reserves the first free name among `wanted`, `fallback` as a DNS label, and that label with a numeric suffix.
+    /// Reserves and returns a free name. Tries `wanted`, then `fallback` converted to a DNS label, then that label with a numeric suffix.
     pub fn unique(&mut self, wanted: &Name, fallback: &str) -> Name {
         let fallback = Name::new(&wanted.namespace, &dns_label(fallback));
         [wanted, &fallback]

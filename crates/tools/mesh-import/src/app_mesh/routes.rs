@@ -66,7 +66,8 @@ pub(super) fn read<'a>(
         field.get("name").skip();
         Some((field.get("priority").u32(), route(&field, port, nodes)?))
     };
-    // Sort by priority. A route without one keeps its position, but moves ahead of an earlier, shorter prefix that would shadow it.
+    // Sort the routes by priority. Routes without a priority keep their order, except that a route moves ahead of an earlier route whose
+    // shorter prefix would shadow it.
     let mut prefixes = HashMap::<Str, usize>::new();
     let mut keyed = Vec::new();
     for (i, (priority, route)) in fields.filter_map(read).enumerate() {

@@ -16,8 +16,8 @@ impl<'a> Incomplete<'a> {
         Self(cx.objects(UNRESOLVED, kind).iter().map(|route| route.scope[1].as_str()).collect())
     }
 
-    /// Whether all routes of a router or gateway must be dropped, and adds a note if so. That is the case if one of its routes is
-    /// unresolved, because the others could capture that route's requests.
+    /// Returns true, and adds a note, if all routes of a router or gateway must be dropped because one of them could not be evaluated. The
+    /// remaining routes could otherwise capture that route's requests.
     pub fn closes(&self, parent: &Object) -> bool {
         let closes = self.0.contains("") || self.0.contains(aws_name(parent).as_str());
         if closes {

@@ -155,8 +155,8 @@ impl Writer<'_> {
         compact(json!({ "name": object_name(&to.name), "namespace": namespace }))
     }
 
-    /// Returns a route's parent references to the listeners that pass `accepts`. If the Gateway has extra listeners that only redirect, a
-    /// reference to the whole gateway becomes one per listener, so that the route does not attach to the extra ones.
+    /// Returns a route's parent references to the listeners that pass `accepts`. If the Gateway has redirect-only listeners, a reference to
+    /// the whole gateway is expanded to one per listener, so that the route skips the redirect-only ones.
     pub(super) fn parents(
         &self,
         parents: &[ResourceReference],

@@ -177,8 +177,7 @@ impl Writer<'_> {
         let redirects_prefix =
             filters.policy.redirect.as_ref().is_some_and(|redirect| !redirect.prefix_rewrite.is_empty());
         if !is_exact || (redirects_prefix && kind == "RegularExpression") {
-            // A rule that restricts access becomes a 503 response instead of being omitted, which would pass its requests to a broader
-            // rule.
+            // If the rule restricts access, replace it with a 503 response. Omitting it would pass its requests to a broader rule.
             let guards = filters.jwt.is_some() || rule.services.is_empty();
             let text = format!(
                 "an HTTPRoute cannot match pseudo-headers or one name twice, or redirect part of a path segment; {}",

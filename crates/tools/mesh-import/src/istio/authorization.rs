@@ -55,8 +55,8 @@ fn combine<'p, 'a>(
         );
     }
     let restricted = !allows.is_empty();
-    // If a waypoint has an ALLOW policy (one with `targetRefs`), ignore the pod-level ones. In ambient mode, they cannot admit a request
-    // that the waypoint denies.
+    // If a waypoint has an ALLOW policy (one with `targetRefs`), ignore the pod-level ALLOW policies. In ambient mode, a pod-level policy
+    // cannot admit a request that the waypoint denies.
     let is_attached = |policy: &Policy<'_>| !target_refs(&policy.object.spec()).is_empty();
     if allows.iter().any(|(policy, all_pods)| *all_pods && is_attached(policy)) {
         for (policy, _) in allows.extract_if(.., |(policy, _)| !is_attached(policy)) {
@@ -98,8 +98,8 @@ impl<'a> Converter<'_, 'a> {
         let applying = |found: Vec<&(usize, bool)>| -> Applying<'_, 'a> {
             found.into_iter().map(|(i, all_pods)| (&policies[*i], *all_pods)).collect()
         };
-        // Find the services that need their own intentions entry. The destination `*` cannot have `Permissions`, so it suffices only where
-        // access depends on the caller's identity alone.
+        // Find the services that need their own intentions entry. An entry for the destination `*` cannot have `Permissions`, so it can
+        // cover only services whose policies test nothing but the caller's identity.
         let mut services = self.covered(issuers);
         services.extend(self.covered(&scoped).into_iter().filter(|service| {
             plaintext.contains(service)

@@ -185,7 +185,7 @@ fn locality(text: &str) -> Option<Str> {
     }
 }
 
-/// Istio enables locality-aware load balancing whenever outlier detection is on.
+/// Converts a traffic policy's locality-aware load balancing, which Istio enables whenever outlier detection is on.
 fn prioritize(policy: &Field<'_>) -> Option<PrioritizeByLocality> {
     let setting = policy.at("loadBalancer.localityLbSetting");
     if setting.get("enabled").bool() == Some(false) {

@@ -27,13 +27,14 @@ use types::entry::{EntryKind, HttpMatch, HttpRule, RouteHttpMatch};
 /// The maximum number of matches added to one route to preserve its order.
 const ADDED_MATCHES_MAX: usize = 256;
 
-/// Orders the matches of different objects, smallest first. The objects' age only breaks ties.
+/// The sort key for route matches from different objects. The most specific match sorts first, and object age only breaks ties.
 pub(crate) type Specificity = Reverse<Precedence>;
 
 /// A match's position in Istio's evaluation order. The smallest comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// The length of the host pattern. An exact host name has its own virtual host.
+    /// The length of the wildcard host pattern; longer patterns come first. Exact host names do not compete with patterns, because each has
+    /// its own virtual host.
     pattern: Reverse<usize>,
     specificity: Specificity,
     /// The index of the match's object, oldest first.
@@ -76,8 +77,10 @@ fn gateway_order(route: &Route<'_>) -> impl Ord + use<> {
     (Reverse(precedence(route)), route.number)
 }
 
-/// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices. A blocking route does not count if it
-/// matches everything only because its conditions could not be converted, as it must keep its position.
+/// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices.
+///
+/// Returns false for a blocking route that matches everything only because its conditions could not be converted. Such a route must keep
+/// its position.
 fn is_catch_all(route: &Route<'_>) -> bool {
     let http = &route.http;
     matches!(path_of(http), ("prefix", "/") | ("regex", ".*"))
@@ -151,8 +154,8 @@ impl Order {
         })
     }
 
-    /// Records one host's routes from the object at `position`. Sets `needs_priorities` if the gateway's most-specific-first order would
-    /// differ from Istio's order relative to the routes of earlier objects.
+    /// Records one host's routes from the object at `position`. Sets `needs_priorities` if the gateway, which tries the most specific match
+    /// first, would order them differently from Istio among the routes already recorded.
     pub(super) fn add(
         &mut self,
         (port, listener): (u32, usize),

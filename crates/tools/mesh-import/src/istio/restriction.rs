@@ -50,8 +50,8 @@ impl<'a> Converter<'_, 'a> {
         Some(policy.namespace.as_str()).filter(|namespace| *namespace != self.config.root)
     }
 
-    /// Returns the gateways that a restricting policy must also cover: gateways in a namespace of its scope, and gateways that its selector
-    /// might match because their pods are not in the input.
+    /// Returns the additional gateways that a policy must cover if it restricts access. These are the gateways in a namespace that it
+    /// covers, and those whose pods are not in the input and so might match its selector.
     fn further_gateways(
         &self,
         selector: &Field<'a>,

@@ -54,8 +54,8 @@ impl<T: Clone> Scoped<T> {
         self.at(&Target::Service(service.clone())).iter().chain(self.of_namespace(&service.namespace))
     }
 
-    /// Returns the policy items for a gateway. A namespace-wide item is included only if its targets came from
-    /// [`Converter::restriction_scope`].
+    /// Returns the policy items attached to a gateway or to the whole mesh. A namespace-wide policy is included only if
+    /// [`Converter::restriction_scope`] listed the gateway among its targets.
     pub fn of_gateway(&self, index: usize) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
         self.at(&Target::Gateway(index)).iter().chain(self.at(&Target::Mesh))
     }
@@ -193,8 +193,8 @@ impl<'a> Converter<'_, 'a> {
         let whole = labels.len() == 1;
         let target = |namespace: &String| {
             let service = Name::new(namespace, app);
-            // If the input has a Service of this name, it selects other pods. Mark the match as partial, so that the policy grants no
-            // access to it.
+            // A Service of this name in the input must select other pods than the policy does. Mark the match as partial, so that the
+            // policy grants no access to that Service.
             let whole = whole && !cluster.services.contains_key(&service);
             (Target::Service(service), whole)
         };

@@ -87,8 +87,8 @@ impl<'a> Converter<'_, 'a> {
         self.cx.host(host, &entry.namespace).filter(|name| self.cx.cluster.services.contains_key(name))
     }
 
-    /// Returns the destination name for each port. Avoids the names of Services, which would otherwise get the ServiceEntry's
-    /// policies.
+    /// Returns the destination name for each port. Names of Kubernetes Services are avoided, because a Service with the same name would get
+    /// the ServiceEntry's policies.
     fn port_names(&self, object: &'a Object) -> Vec<(Name, Field<'a>)> {
         let ports = object.spec().get("ports").items();
         let name = |port: &Field<'_>| {
@@ -212,8 +212,8 @@ impl<'a> Converter<'_, 'a> {
         Some(Written { object, name, protocol, destination, has_policy })
     }
 
-    /// Returns `wanted`, with a numeric suffix if it is taken. Existing intentions are not a conflict, because a policy may already
-    /// target this destination.
+    /// Returns `wanted`, with a numeric suffix if the name is taken. An intentions entry with that name does not count, because it may come
+    /// from a policy for this same destination.
     fn destination_name(&self, wanted: &Name) -> Name {
         self.numbered(wanted, |name| match self.cx.entries.get(EntryKind::ServiceDefaults, name) {
             Some(EntryBody::ServiceDefaults(other)) if other.destination.is_some() => true,

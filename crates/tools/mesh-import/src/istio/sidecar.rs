@@ -16,7 +16,7 @@ const EXPORT_TO: &str = "networking.istio.io/exportTo";
 #[derive(Default)]
 pub(super) struct Egress<'a> {
     root: String,
-    /// Whether any caller may be limited to known destinations, whatever its namespace.
+    /// Whether a mesh-wide setting may limit callers in any namespace to known destinations (`REGISTRY_ONLY`).
     pub is_mesh_restricted: bool,
     /// The namespaces with a Sidecar that limits callers to known destinations.
     pub restricted: BTreeSet<&'a str>,

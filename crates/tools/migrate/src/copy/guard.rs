@@ -1,8 +1,7 @@
 //! Prevents conflicting copies between the same clusters.
 //!
-//! A `-follow` process writes a marker key, which names its state directory, to the destination's KV store. It also locks that directory
-//! against other processes on the host. A marker that names the directory that this process has locked was therefore left by a killed
-//! process.
+//! A `-follow` process locks its local state directory, and writes a marker key with that directory's ID to the destination's KV store. If
+//! a process holds the lock and finds a marker with its own directory's ID, the marker was left by a killed process and is ignored.
 
 use crate::{Cluster, Error, cluster::refusal, select::OWN_PREFIX};
 use http::Method;
@@ -22,8 +21,8 @@ pub(super) async fn check(cluster: &Cluster, source: &str, owner: &str, follow: 
     let problem = match answer.status {
         404 => return Ok(()),
         200 if answer.body == owner.as_bytes() => return Ok(()),
-        // A one-time copy may proceed without reading the marker key. It cannot cause a replication loop, and its token may cover only a
-        // few keys.
+        // Let a one-time copy proceed if its token, which may cover only a few keys, cannot read the marker key. A one-time copy cannot
+        // cause a replication loop.
         403 if !follow => return Ok(()),
         200 => format!(
             "another `migrate copy -follow` between these clusters writes to it. Stop that first; if it no longer runs, \

@@ -160,8 +160,8 @@ impl<'a> Planner<'a> {
         let pending = entry.pending.take();
         match (dest, &mut entry.base) {
             (Some(dest), _) if pending.as_ref() == Some(&dest.digest) => return Entry::written(&dest.digest),
-            // After our write, accept the object as read back, because the servers may normalize it. They never modify a KV entry, so a
-            // difference there comes from another client.
+            // The servers may normalize what we write, so record the digest of the object as read back. KV entries are exempt: servers
+            // never modify them, so a difference means that another client wrote the key.
             (Some(dest), Some(base)) if id.kind != Kind::Kv && self.written.contains(id) => {
                 base.1 = dest.digest.clone();
             }
@@ -311,8 +311,8 @@ fn binds(id: &Id, rule: &Object, other: &Id) -> bool {
         && matches
 }
 
-/// Returns a step's sort key. Tokens are deleted first, and so are prepared queries, whose ID a renamed query may need. Writes follow in
-/// dependency order, then the other deletions in reverse order.
+/// Returns a step's sort key. Deletions of tokens and prepared queries come first, then writes in dependency order, then other deletions in
+/// reverse order. Queries are deleted early because a renamed query may need the old query's ID.
 fn order(Step { action, id }: &Step) -> (u8, i32) {
     let entry = |name: &str| ENTRY_ORDER.iter().take_while(|kind| !name.starts_with(**kind)).count();
     let rank = id.kind as i32 * 100 + if id.kind == Kind::Config { entry(&id.name) as i32 } else { 0 };

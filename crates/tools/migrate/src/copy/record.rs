@@ -42,7 +42,7 @@ pub(crate) struct Record {
     pub(crate) entries: Entries,
     /// The record of copies in the opposite direction.
     pub(crate) opposite: Entries,
-    /// Identifies this state directory to the clusters.
+    /// The ID of the local state directory, which a `-follow` copy stores in its marker key in the destination.
     pub(crate) owner: String,
     /// The journal file; `None` in a dry run.
     journal: Option<Journal>,

@@ -133,7 +133,7 @@ impl Writer<'_> {
                         .iter()
                         .any(|c| text(c, "CheckID").eq_ignore_ascii_case(check))
             };
-            // The check may have moved to another service of the node.
+            // Do not deregister a check that has moved to another service of the node.
             let moved = || {
                 self.source.objects.iter().any(|(other, object)| other.scope == id.scope && has_it(object))
             };

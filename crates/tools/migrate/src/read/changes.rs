@@ -1,8 +1,8 @@
 //! Finds the KV keys that changed since the last read, without reading unchanged keys.
 //!
-//! A Praetor cluster is asked with a change query. Otherwise the keys are found by a search: the index of a prefix listing is that of the
-//! last write or deletion under the prefix. The search descends, one character at a time, into prefixes whose index has increased, and
-//! reads small prefixes in full.
+//! Praetor has a change query that returns these keys directly. Without it, the keys are found by a prefix search, which relies on a
+//! listing's index being that of the last write or deletion under its prefix. The search descends, one character at a time, into prefixes
+//! whose index has increased, and reads small prefixes in full.
 
 use super::{Reader, Watch, names_params};
 use crate::{
@@ -99,9 +99,9 @@ impl KnownKeys {
 
 /// The changes under one prefix.
 struct Delta {
-    /// A superset of the keys that were written.
+    /// The keys that were written since the last read. May also include unchanged keys.
     found: Listing,
-    /// A superset of the known keys that were deleted.
+    /// The keys that were deleted since the last read. May also include keys that no earlier read saw.
     gone: Vec<String>,
     /// The index from which the next read continues.
     index: u64,

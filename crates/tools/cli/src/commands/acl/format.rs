@@ -22,10 +22,10 @@ pub(in crate::commands) enum Format {
 }
 
 impl Format {
-    /// Parses the format flags. Commands call this before writing, so that an invalid format changes nothing.
+    /// Parses the format flags. Commands call this before any API write, so that an invalid `-format` fails without side effects.
     pub(in crate::commands) fn of(session: &Context<'_, '_>) -> Result<Self, Failure> {
         match session.flags.text("format") {
-            // Commands that use `-meta` for metadata call this flag `-show-meta`.
+            // Also accept `-show-meta`, the flag's name in commands where `-meta` sets key-value metadata.
             "" | "pretty" => {
                 let meta = session.flags.bool("meta") || session.flags.bool("show-meta");
                 Ok(Self::Pretty { meta })

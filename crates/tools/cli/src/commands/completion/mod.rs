@@ -55,7 +55,7 @@ fn print_script(context: &mut Context<'_, '_>, script: &str) -> Outcome {
 /// The candidates, one per line, if a shell is calling for completion.
 pub(crate) fn respond(args: &[String], env: &Env) -> Option<String> {
     let line = env.get("COMP_LINE")?;
-    // Do not treat a real command as a completion request. Another program's completer may run it with `COMP_LINE` still set.
+    // Do not treat a real command as a completion request. Another program's completion script may run this CLI with `COMP_LINE` set.
     if table::find(args).is_some() || args.first().is_some_and(|arg| arg.starts_with('-')) {
         return None;
     }

@@ -127,7 +127,8 @@ pub(super) fn request(
     )
 }
 
-/// Whether the plan may have `effect`. Returns true when in doubt: if the plan omits calls, or a call's access is conditional or unknown.
+/// Whether applying the plan may have `effect`. Errs towards true if the plan is truncated or filtered, or if it is uncertain whether a
+/// service-to-service call would be allowed.
 fn has_effect(plan: &Plan, effect: &str) -> bool {
     let is_changed = plan.changes.iter().any(|change| change.action != Action::None);
     let may_have_effect = |call: &Call| {

@@ -98,7 +98,8 @@ fn command(session: &mut Context<'_, '_>) -> Outcome {
     serve(session, options, proxy)
 }
 
-/// Runs the built-in gateway for `connect envoy -gateway=mesh`. It honours Envoy's arguments and serves the bootstrap's listeners.
+/// Runs the built-in mesh gateway in place of Envoy, for `connect envoy -gateway=mesh`. It accepts Envoy's command-line arguments, and
+/// serves the listeners that Envoy's bootstrap configuration would define.
 pub(super) fn replace_envoy(session: &mut Context<'_, '_>) -> Outcome {
     let options = options(session, true).map_err(Failure::new)?;
     let mut proxy = proxy_options(session).map_err(Failure::new)?;

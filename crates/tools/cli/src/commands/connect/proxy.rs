@@ -97,7 +97,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
                 let use_xds = !session.flags.text("grpc-addr").is_empty();
                 built_in::configure(session, &client, proxy, use_xds, &mut options)?;
             }
-            // If the registration cannot be read, continue without a bootstrap. The proxy's token may lack permission to read its node.
+            // If the proxy's registration cannot be read, run without the Envoy bootstrap settings. The token may lack `node:read`.
             Err(failure) if !node.is_empty() => {
                 options
                     .warnings

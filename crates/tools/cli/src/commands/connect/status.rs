@@ -29,7 +29,7 @@ struct Proxy {
     node: String,
     service: String,
     envoy_version: String,
-    /// Older agents omit this field and list only Envoy proxies.
+    /// Whether this is the built-in proxy rather than Envoy. Older agents omit the field, because they list only Envoy proxies.
     #[serde(default)]
     built_in: bool,
     connected_since: String,

@@ -78,7 +78,7 @@ pub(crate) async fn call(
     client.call(method, path, &query(client, extra), body, REQUEST_TIMEOUT).await
 }
 
-/// Fails if the agent is unreachable, so that this is reported before a session is created.
+/// Fails if the agent is unreachable. Call this before creating a session, so that the error names the real cause.
 pub(crate) async fn check_agent(client: &Client) -> Outcome {
     let answer = client.call(Method::GET, "/v1/agent/self", &[], "", REQUEST_TIMEOUT).await;
     answer.and_then(ApiResponse::ok).map(drop).map_err(Failure::request("Error querying Consul agent"))

@@ -20,7 +20,7 @@ struct Holders {
 enum SlotAction {
     /// This session already holds a slot.
     Held,
-    /// Write these holders with a check-and-set on the index, which is 0 if the key does not exist.
+    /// Write this holder list with a check-and-set. The `u64` is the key's modify index, or 0 if the key does not exist.
     Write(Holders, u64),
     /// Wait for a free slot.
     Full,

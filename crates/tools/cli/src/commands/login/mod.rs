@@ -137,7 +137,7 @@ fn login(session: &mut Context<'_, '_>) -> Outcome {
             return Err(Failure::new("Cannot use '-bearer-token-file' flag with '-type=oidc'"));
         }
         let client = session.client()?;
-        // Check that the sink is writable, but drop it, so that an aborted browser login leaves no temporary file.
+        // Check that the token sink file is writable. Close it again, so that an aborted browser login leaves no temporary file.
         drop(Sink::open(&sink_file).map_err(sink_error)?);
         let token = browser::log_in(session, &client)?;
         return Sink::open(&sink_file).and_then(|mut sink| sink.write(&token)).map_err(sink_error);

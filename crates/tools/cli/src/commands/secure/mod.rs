@@ -99,7 +99,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     let mut created = write_ca_and_credentials(&dir, &plan)?;
     for agent in extended.agents.split_off(plan.agents.len()) {
-        // Create the token first, so that a failure leaves no configuration with an invalid token.
+        // Create the agent's ACL token before saving the agent, so that a failure leaves no configuration with an invalid token.
         create_agent_token(session, &dir, &plan, &agent)?;
         plan.agents.push(agent);
         save_plan(&dir, &plan)?;
@@ -208,7 +208,7 @@ fn check_same_agents(session: &Context<'_, '_>, stored: Plan) -> Result<Plan, Fa
         let of = plan.agents.iter().filter(|a| a.server == server);
         of.map(|a| (a.name.clone(), a.address.clone())).collect::<BTreeSet<_>>()
     };
-    // The stored plan may also have agents that were added later.
+    // The command line must list the original servers, but may omit agents that were added later.
     let original = stored.servers().filter(|a| !a.added);
     if !original
         .map(|a| (a.name.clone(), a.address.clone()))

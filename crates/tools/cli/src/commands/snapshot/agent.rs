@@ -203,7 +203,7 @@ async fn contend(config: &Config, backups: &Backups<'_>, client: &Client, signal
 /// Waits for the lock and takes backups while holding it. Returns why leadership was not obtained or was lost.
 async fn lead(config: &Config, backups: &Backups<'_>, client: &Client, kv: &Kv<'_>, lock: &Claim) -> String {
     tracing::info!(target: "backup", "Waiting to obtain leadership...");
-    // Switch to standby if the lock is not acquired within `PAUSE`. A free lock is acquired immediately, so another instance must hold it.
+    // Switch to standby if the lock is not acquired within `PAUSE`. A wait that long means that another instance holds the lock.
     let standby = async {
         sleep(PAUSE).await;
         backups.stand_by();

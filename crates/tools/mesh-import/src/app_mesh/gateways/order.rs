@@ -7,7 +7,7 @@ use types::{Str, entry::HttpMatch};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Outcome {
     Same,
-    /// At an API gateway, the match wins some requests that an earlier match handled in App Mesh.
+    /// At an API gateway, this match would take some requests that App Mesh gave to an earlier match.
     Overtakes,
     /// An earlier match handled all of this match's requests in App Mesh.
     Unreachable,

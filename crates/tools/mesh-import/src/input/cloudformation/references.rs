@@ -69,7 +69,7 @@ impl<'a> Stacks<'a> {
                 }
             }
         }
-        // Forget the values that were missing while evaluating the export names. They are reported only if something else needs them too.
+        // Reset the list of missing values, so that a value needed only for an export's name is not reported to the user.
         Self { exports, progress: progress(), ..stacks }
     }
 

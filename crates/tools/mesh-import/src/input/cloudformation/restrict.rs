@@ -81,8 +81,8 @@ fn replace(value: Value, key: &str, field: &str, mut replaced: Option<&mut Repla
     }
 }
 
-/// Returns the properties to keep for an unresolved resource. A virtual node that may require client certificates keeps its service
-/// discovery. Everything else keeps nothing.
+/// Returns the properties to keep for a resource that could not be evaluated. Only a virtual node that may require client certificates
+/// keeps any: its `serviceDiscovery`, which identifies its service.
 pub(super) fn retained_properties(kind: &str, properties: &Value) -> Value {
     let (spec, verifies) = (properties.get("spec"), |listener: &Value| {
         !matches!(listener.get("tls").get("validation"), Value::Absent)

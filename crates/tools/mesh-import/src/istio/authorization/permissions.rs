@@ -22,8 +22,8 @@ pub(super) struct Destination<'d, 'a> {
     pub plaintext: bool,
     /// Whether the destination is a gateway listener.
     pub at_gateway: bool,
-    /// The possible numbers of the destination's port, if its pods have only one port. There are several if a gateway's pod port is
-    /// unknown.
+    /// The candidates for the port number of a destination whose pods have a single port. There are several candidates if the destination
+    /// is a gateway whose pod port is unknown.
     pub ports: Vec<u32>,
     pub issuers: Vec<&'d Issuer<'a>>,
 }

@@ -57,8 +57,8 @@ fn are_disjoint(a: &IntentionPermission, b: &IntentionPermission) -> bool {
     !share_method || !(reaches(a, b) || reaches(b, a))
 }
 
-/// Combines allow permissions that require a JWT. Each one gets exclusions for the requests that later ones allow, because it would
-/// otherwise deny those requests for lacking its own token.
+/// Combines allow permissions that require a JWT. Each permission excludes the requests that later permissions allow. Otherwise it would
+/// deny those requests for carrying a different JWT than it requires.
 fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
     let mut merged: Vec<Found<'_, '_>> = Vec::new();
     // Charge the budget for comparing all pairs of permissions, and for copying permissions into each other's exclusions.
@@ -82,7 +82,8 @@ fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
             None => merged.push((clause, permission)),
         }
     }
-    // Put the permissions that already have exclusions first. Exclusions cannot nest, so an earlier permission could not exclude them.
+    // Sort permissions that already have exclusions to the front. Each permission is copied into the exclusions of earlier ones, and
+    // exclusions cannot nest.
     merged.sort_by_key(|(_, permission)| permission.not.is_empty());
     let step_aside = |(i, (_, own)): (usize, &Found<'_, '_>)| {
         let mut out = own.clone();
@@ -367,7 +368,7 @@ impl<'r, 'a> Rules<'r, 'a> {
         let rest = self.decide(&[Peer::Other], false);
         let mut by_namespace = BTreeMap::new();
         for (name, is_named) in wildcards.into_iter().take_while(|_| self.can_continue()) {
-            // A plaintext caller counts as a service in the destination's namespace.
+            // Intentions treat a plaintext caller as a service in the destination's namespace, so that namespace's wildcard must cover it.
             let plaintext = self.destination.plaintext && name.namespace == self.destination.name.namespace;
             let decision = self.decide(&[Peer::Namespace(&name.namespace)], plaintext);
             if is_named || decision != rest {

@@ -74,11 +74,11 @@ impl<'a> Converter<'_, 'a> {
                     field.differs("it is not copied to namespaces where a Sidecar or the mesh configuration may hide it from a caller");
                     continue;
                 }
-                // A namespace's own ServiceEntry for an address takes precedence.
                 if !object.reserve(4, size(destination)) {
                     return;
                 }
                 let mut copy = destination.clone();
+                // Drop addresses that the namespace already has a ServiceEntry for, because its own entry takes precedence.
                 copy.addresses.retain(|address| taken.insert((Name::new(namespace, address), copy.port)));
                 if copy.addresses.is_empty() {
                     continue;

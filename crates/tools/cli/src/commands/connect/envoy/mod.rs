@@ -23,8 +23,8 @@ const KINDS: [(&str, &str); 4] = [
     ("ingress", "ingress-gateway"),
     ("api", "api-gateway"),
 ];
-/// Default drain options for Envoy. The drain is short, because connections on a replaced listener keep the old configuration until it
-/// ends.
+/// Envoy's default drain options. The drain time is short, because a replaced listener's connections keep the old configuration while they
+/// drain.
 const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
 /// Envoy's admin address unless `-admin-bind` is set.
 pub(super) const ADMIN: &str = "localhost:19000";
@@ -438,8 +438,7 @@ pub(super) fn document(
         xds,
         token: &token,
         config: Settings::of(Some(Json::Object(config))),
-        // With `-bootstrap`, keep Consul's layout of the tracing settings unless `-envoy-version` is set, because scripts edit the printed
-        // bootstrap.
+        // Scripts edit the output of `-bootstrap`, so keep Consul's layout of the tracing settings there, unless `-envoy-version` is set.
         traces_by_listener: !flags.bool("bootstrap") || flags.given("envoy-version").is_some(),
         deprecated_tags: !flags.bool("omit-deprecated-tags"),
         ready: ready(session, &proxy)?,
@@ -537,8 +536,8 @@ fn ready(session: &Context<'_, '_>, proxy: &Registered) -> Result<Option<SocketA
         })?;
         return Ok(Some(SocketAddr::new(ip, port)));
     }
-    // Give an ingress gateway a readiness listener by default. Its registered health check needs one, because the gateway otherwise listens
-    // only on the ports of its config entry.
+    // Give an ingress gateway a readiness listener by default, as the target of its health check. Otherwise the gateway would listen only
+    // on the ports in its config entry.
     let own = || proxy.address.parse().unwrap_or(std::net::Ipv4Addr::LOCALHOST.into());
     let registered = flags.bool("register") || !flags.text("address").is_empty();
     // Agents do not validate the registered port, so it may be out of range.

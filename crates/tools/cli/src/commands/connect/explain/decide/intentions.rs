@@ -20,8 +20,8 @@ fn first_match<'a>(intentions: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
     list(intentions).iter().find(is)
 }
 
-/// Returns a failing step if no intention makes the destination an upstream of the caller's transparent proxy. Without that upstream, the
-/// destination's routes to other services do not apply.
+/// Returns a failing step if the caller's transparent proxy lacks the destination as an upstream, because no intention allows the call. The
+/// proxy then does not apply the destination's routes to other services.
 pub(crate) fn missing_upstream(intentions: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
     let is_same_tenancy = call.destination.is(Service { name: call.destination.name, ..call.source });
     let is_upstream = first_match(intentions, call)
