@@ -225,7 +225,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("workspace-hack", &[]),
 ];
 
-/// The composition root and the test tools, which may depend on any crate.
+/// The main binary's crate and the test tools, which may depend on any crate.
 const TOP: &[&str] = &["praetor", "white-box-tests", "praetor-fuzz", "bench", "jepsen-lite"];
 
 /// The directory of the base crates, which may not depend on workspace crates outside it.

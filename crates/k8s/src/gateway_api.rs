@@ -55,8 +55,8 @@ async fn serve(context: &Context) -> Result<()> {
     // every other request.
     let entries_changed = Notify::new();
     tokio::select! {
-        // Watching `api-gateway` entries suffices for routes, certificates and service protocols, because their changes also advance this
-        // index.
+        // Routes, certificates and service protocols need no watches of their own, because changing them also advances the index of the
+        // `api-gateway` query.
         never = watch_entries(context, "api-gateway", &entries_changed), if is_active => match never {},
         never = watch_entries(context, "service-router", &entries_changed), if is_active && mesh_routes.enabled => match never {},
         outcome = reconcile_changes(context, &cluster, &entries_changed) => outcome,

@@ -38,7 +38,7 @@ impl Drop for ClearOnDrop<'_> {
 
 struct State {
     cluster: Mutex<Cluster>,
-    /// `None` until the routers have been listed.
+    /// The `service-router` entries built from Gateway API routes. `None` until they have been listed.
     routers: Mutex<Option<Routers>>,
     /// The number of watches that have not completed their initial list.
     listing: watch::Sender<usize>,

@@ -103,8 +103,8 @@ async fn primary(context: &Context, configured: &str) -> Result<Option<String>> 
         return Ok(Some(configured.to_owned()));
     }
     if let Some(login) = &context.install.login {
-        // Use the datacenter that the controller logs in to. After a local login there is none, and the token is valid only in this
-        // datacenter.
+        // The controller logs in to the primary datacenter. If the login names no datacenter, the token is valid only locally, so treat the
+        // local datacenter as the primary.
         return Ok(login.datacenter.clone());
     }
     let answer = context.consul.call(http::Method::GET, "/v1/agent/self", &[], None, TIMEOUT).await?;
@@ -155,8 +155,8 @@ impl Controller<'_> {
         listed.is_some()
     }
 
-    /// Groups resources by the Consul object they configure, and removes the finalizers of those deleted with their CRD. Also returns
-    /// `false` if a retry is needed.
+    /// Groups resources by the Consul object they configure, and removes the finalizers of resources that were deleted with their CRD. The
+    /// returned flag is `false` if a retry is needed.
     async fn claims<'r>(
         &self,
         kind: &Kind,
@@ -196,8 +196,8 @@ impl Controller<'_> {
         })
     }
 
-    /// Returns query parameters that direct a request to the primary datacenter. A check-and-set needs the primary's index, and a secondary
-    /// lags and has indexes of its own.
+    /// Returns query parameters that direct a request to the primary datacenter. A check-and-set needs the primary's `ModifyIndex`, because
+    /// a secondary's copy may be stale and has a different index.
     fn in_primary(&self) -> Vec<(&'static str, String)> {
         self.primary.iter().map(|name| ("dc", name.clone())).collect()
     }

@@ -74,7 +74,7 @@ pub(crate) async fn init() -> Result<()> {
         proxy = registration::wait(&pod) => proxy,
         signalled = terminated() => signalled.and(Err(anyhow!("stopped before the pod was registered"))),
     };
-    // Log out before redirecting, after which this container can no longer reach the servers.
+    // Log out first, because this container cannot reach the servers once traffic is redirected.
     pod.close().await;
     let proxy = proxy?;
     let Some(redirection) = redirection else { return Ok(()) };

@@ -35,7 +35,7 @@ pub(super) fn admission_request(input: &[u8]) {
         .flat_map(|container| container.ports.iter().flatten())
         .any(|port| !(1..=65_535).contains(&port.container_port));
     let check_patch = |injection: &Injection| {
-        // Patch the re-encoded pod, since the API server also sends its own encoding.
+        // Apply the patch to the re-encoded pod rather than the raw input. The API server also re-encodes a pod before calling a webhook.
         let mut patched = serde_json::to_value(&pod).expect("a pod is JSON");
         json_patch::patch(&mut patched, &injection.patch).expect("the patch applies");
         assert_eq!(serde_json::from_value(patched).ok().as_ref(), Some(&injection.pod));

@@ -26,7 +26,7 @@ pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
             .arg(&tree.0)
             .arg(&file)
             .env("SOURCE_DATE_EPOCH", parts.time.to_string())
-            // The thread count would affect the compressed bytes.
+            // Compress with one thread, because the output depends on the thread count.
             .env("DPKG_DEB_THREADS_MAX", "1"),
     )?;
     fs::remove_dir_all(&tree.0)?;

@@ -21,7 +21,7 @@ const HELP: &str = "usage: cargo xtask image [--envoy FILE] [--binaries DIR] [--
   --tag       the image's name; by default praetor:<version>, which the chart uses
   --out       where praetor-image.tar goes; target/package by default";
 
-/// The user and group of Consul's image, which existing volumes and security contexts expect.
+/// The UID and GID used by Consul's image. Existing volumes and security contexts expect them.
 const USER: (u32, u32) = (100, 1000);
 
 const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh

@@ -4,7 +4,7 @@ use super::{Tree, output};
 use anyhow::Result;
 use std::{fs, os::unix::process::CommandExt as _, path::Path, process::Command};
 
-/// Installs man pages and completion scripts under `prefix`. `zsh_dir` differs between Debian's zsh and upstream's.
+/// Installs man pages and completion scripts under `prefix`. `zsh_dir` is zsh's completion directory, which is different on Debian.
 pub(super) fn install(program: &Path, tree: &Tree, prefix: &str, zsh_dir: &str) -> Result<()> {
     // Invoke the binary as `praetor`, because it generates completions for the name under which it was invoked.
     let praetor = || {

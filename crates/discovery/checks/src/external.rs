@@ -31,7 +31,7 @@ use types::{
 
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
-/// Maximum jitter of a check's first probe. It is short, so that checks taken over from another checker resume quickly.
+/// Maximum jitter of a check's first probe. It is short, so that checks reassigned from another agent resume quickly.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(5);
 const RUNNING_MAX: usize = 2048;
 /// A probe that is queued for longer than this fails, so that an overloaded checker leaves no stale passing status.
@@ -47,7 +47,7 @@ pub struct Settings {
     pub allowed_networks: Vec<Cidr>,
     /// How many successes after the first are required before a check becomes passing.
     pub passing_threshold: u32,
-    /// Additional failures before a check becomes critical.
+    /// How many failures after the first are required before a check becomes critical.
     pub critical_threshold: u32,
     /// Returns the current token.
     pub token: Box<dyn Fn() -> SecretToken + Send + Sync>,

@@ -132,7 +132,7 @@ async fn restore(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), Lo
     Ok(())
 }
 
-/// Restores the last saved status of each TTL check. A check never starts healthier than that, whatever its configured initial status.
+/// Restores each TTL check's last saved status. A check never starts healthier than it was saved, whatever its configured initial status.
 async fn restore_reports(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
     let (unix_ms, now) = (inner.ports.clock.unix_ms(), inner.now_ms());
     let (states, mut lost) = persistence.store.states().await.map_err(unreadable)?;

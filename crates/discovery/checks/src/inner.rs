@@ -149,7 +149,9 @@ impl Inner {
         }
     }
 
-    /// Persists and applies an API write atomically. `write` may touch only `check`, and `service` with its sidecar and their checks.
+    /// Persists and applies an API write atomically.
+    ///
+    /// The `write` closure may modify only these rows: `check`, `service`, the service's sidecar, and the checks of those two services.
     pub(crate) async fn write(
         self: &Arc<Self>,
         service: Option<&Key>,

@@ -69,7 +69,8 @@ impl Persistence {
         Self { store, queue: Queue::default(), ledger: Mutex::default(), dirtied: Notify::new() }
     }
 
-    /// Runs `write` on a copy of the registry and saves the result, before applying it for real. `excerpt` copies the rows it can touch.
+    /// Dry-runs `write` on a partial copy of the registry, saves the result to disk, and then applies `write` to the real registry.
+    /// `excerpt` makes that copy, which must include every row that `write` can modify.
     pub(crate) async fn write_ahead(
         &self,
         inner: &Arc<Inner>,
@@ -197,7 +198,7 @@ impl Persistence {
         }
         let is_worse = report.is_some_and(|(.., is_worse)| is_worse);
         let transaction = self.store.transaction([(file.clone(), content)]).durable(is_worse);
-        // Keep the file even if writing it outlasts the timeout. Unlike a client's write, this change has already been applied.
+        // Do not roll the file back if the write times out, because the registry already contains this change.
         let written = turn.run(|_| transaction.commit(&Waiter::default())).await;
         let mut saved = report.map(|(key, severity, _)| (key, severity));
         match &written {

@@ -97,7 +97,7 @@ impl Store {
             .fold(empty, |transaction, (file, content)| transaction.set(self.path(&file), content))
     }
 
-    /// Empties a TTL report's file, so that the check is restored as critical. Unlike a write, this works on a full disk. Blocking.
+    /// Truncates a TTL report's file, so that the check restarts as critical. Truncation works even on a full disk. This call blocks.
     pub(crate) fn invalidate(&self, file: &File) -> io::Result<()> {
         platform::fs::create(self.path(file), Existing::Truncate, MODE)?.sync_all()?;
         platform::fs::sync_dir(&self.folder(Folder::States))

@@ -127,8 +127,8 @@ fn report(command: &Command) {
     }
 }
 
-/// Adds a node update to a registration, so that the servers reject it if another live node holds this node's name. Otherwise the services
-/// and checks would be registered on that other node. The servers do not rewrite an unchanged node.
+/// Adds a node update to a registration, so that the servers reject the registration if another live node has this node's name. Without the
+/// update, the services and checks would be registered on that other node. The servers skip the update if the node is unchanged.
 fn with_node_update(command: &Command) -> Command {
     match command {
         Command::Register(r) => {
@@ -212,7 +212,7 @@ impl Loop {
             self.full_at = Instant::now() + delay;
         }
         if outcome.is_ok() {
-            // Check for a duplicate node ID after the full sync. That sync waits for a server, and no gossip members are known until then.
+            // Check for a duplicate node ID only after the full sync has reached a server, because no gossip members are known before then.
             outcome = self.check_duplicate_id().await;
         }
         if self.twin.is_some() {
@@ -299,8 +299,10 @@ impl Loop {
         let name = self.inner.config.lock().node.name.clone();
         let remote = self.node_state(name).await?;
         if self.late_writes_until.is_none() {
-            // After a restart, allow for writes that the previous run left in flight. The agent has run before if its catalog node has all
-            // its tagged addresses, because the leader registers a node with only some of them.
+            // After a restart, writes from the previous run may still reach the catalog.
+            //
+            // A catalog node that has all of this agent's tagged addresses indicates a restart. When the leader registers a node, it sets
+            // only some of them.
             let own = &self.inner.config.lock().node.tagged_addresses;
             let has =
                 |node: &Node, key: &str| node.tagged_addresses.as_ref().is_some_and(|t| t.contains_key(key));

@@ -3,7 +3,7 @@
 
 use crate::merge::{Settings, Value};
 
-/// Server-only keys. With an explicit `server = false`, they are assumed to come from a file shared with servers.
+/// Server-only keys. If `server = false` is set explicitly, these keys are assumed to come from a file shared with servers.
 const SERVER_ONLY: &[&str] = &[
     "bootstrap",
     "bootstrap_expect",

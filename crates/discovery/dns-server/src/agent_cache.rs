@@ -103,7 +103,7 @@ impl Entries {
                     (Arc::new(result), is_polled(&key.query).then(Instant::now));
                 self.trim();
             }
-            // A definitive error from the servers, such as a deleted token.
+            // Evict the entry on a permanent error, such as a deleted token.
             Err(
                 RequestError::PermissionDenied(_)
                 | RequestError::Refused(_)

@@ -1,4 +1,6 @@
-//! Answers DNS queries that a proxy relays over gRPC. They bypass the listeners' cache, whose results are for the agent's own token.
+//! Answers DNS queries that a proxy relays over gRPC.
+//!
+//! These queries bypass the DNS listeners' cache, because its results were read with the agent's token rather than the caller's.
 
 use crate::{resolve::resolve_with, server::DnsServer};
 use dns::{DnsConfig, Parsed, Transport, parse};

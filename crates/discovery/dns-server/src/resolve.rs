@@ -29,7 +29,7 @@ pub(crate) async fn resolve(
     Some(resolve_with(shared, packet, &request, &shared.config.load_full(), seed).await)
 }
 
-/// The answer to a parsed packet under the given settings.
+/// Resolves an already parsed query with the settings in `config`, and returns the response.
 pub(crate) async fn resolve_with(
     shared: &Arc<Shared>,
     packet: &[u8],

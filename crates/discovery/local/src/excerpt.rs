@@ -3,8 +3,10 @@
 use crate::{Key, Registry, SIDECAR_SUFFIX};
 
 impl Registry {
-    /// Returns a registry with only `service`, its sidecar, their checks, and `check`. A write to these rows behaves as on the full
-    /// registry, except for row limits and the ports of exposed checks. The ports may differ safely, because they are not persisted.
+    /// Returns a copy of the registry that has only `check`, `service`, the service's sidecar, and the checks of those two services.
+    ///
+    /// A write to these rows behaves as on the full registry, except for row limits and the ports assigned to exposed checks. Those ports
+    /// are not persisted, so the difference is harmless.
     #[must_use]
     pub fn excerpt(&self, service: Option<&Key>, check: Option<&Key>) -> Self {
         let mut excerpt = Self::new(self.settings.clone());

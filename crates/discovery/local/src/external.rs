@@ -44,8 +44,9 @@ pub fn probe_of(check: &HealthCheck) -> Option<(ProbeKind, CheckDefinition)> {
     Some((kind, definition))
 }
 
-/// How many extra probe results it takes to change a check's status. Each result that agrees with the current status lowers the count by
-/// one.
+/// How many extra probe results it takes to change a check's status.
+///
+/// A counter tracks the results that disagree with the current status. Each result that agrees decrements the counter.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct FlapThresholds {
     /// Additional successes needed to become passing.
@@ -94,7 +95,7 @@ impl ExternalCheck {
     pub fn update(&mut self, row: &Arc<HealthCheck>, now: Duration) -> bool {
         let old = std::mem::replace(&mut self.stored, row.clone());
         if old.output != row.output {
-            // Re-registration clears the output, so do not defer rewriting it.
+            // Output-only updates are normally deferred. If a re-registration has cleared the output, write the next output immediately.
             self.output_held_until = if row.output.is_empty() { now } else { now + OUTPUT_INTERVAL };
         }
         (old.index.create, &old.service_id, &old.definition)

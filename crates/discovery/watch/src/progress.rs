@@ -91,7 +91,7 @@ impl Progress {
         let seen = if let Position::Index(seen) = self.position { seen } else { 0 };
         let json = result::of(&self.plan.target, body, seen).map_err(InvalidResponse)?;
         if self.changes_path.is_some() && index > 0 {
-            // If the listing has an unexpected shape, keep fetching it in full.
+            // If the listing cannot be parsed into a replica, the watch keeps fetching the full listing.
             self.replica = Replica::new(&self.plan.target, &json, index).ok();
         }
         self.failures = 0;

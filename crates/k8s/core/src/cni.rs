@@ -18,8 +18,9 @@ pub const POD_SOCKET: &str = "praetor-cni/redirect";
 /// The abstract Unix socket on the node through which the plugin announces a new pod to the CNI node agent. The agent closes the connection
 /// once it is listening in all pods.
 pub const NODE_SOCKET: &str = "praetor-cni/scan";
-/// The abstract Unix socket on which the CNI node agent serves the plugin's `CHECK`. Agents of earlier releases lack it. The request is the
-/// device and inode of a network namespace. The reply is an error about that namespace's rules, or `null`.
+/// The abstract Unix socket on which the CNI node agent serves the plugin's `CHECK`. Older node agents do not listen on it.
+///
+/// The request is the device and inode of a network namespace. The reply is an error about that namespace's rules, or `null`.
 pub const CHECK_SOCKET: &str = "praetor-cni/check";
 /// The maximum size of a request or reply.
 pub const MESSAGE_BYTES_MAX: u64 = 256 * 1024;

@@ -38,7 +38,7 @@ impl Crd {
 
     /// Whether this CRD outlived a deleted object that was created at `object_created`. `None` if the CRD's state is unknown.
     ///
-    /// False if the CRD is gone, or is newer than the object and so was recreated. The object was then deleted together with its CRD.
+    /// False means that the object was deleted together with its CRD: the CRD is either gone, or was recreated after `object_created`.
     pub fn outlived(&self, object_created: &str) -> Option<bool> {
         match self {
             Self::Unknown => None,

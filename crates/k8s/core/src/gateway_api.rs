@@ -89,7 +89,7 @@ pub fn plan(release: &Release, snapshot: &Snapshot, now: &str) -> Plan {
     if misordered.is_empty() { plan } else { plan_with(release, snapshot, now, misordered).0 }
 }
 
-/// Builds a plan that adds route priorities to the gateway ports in `ports`. Also returns the other ports that turn out to need them.
+/// Builds a plan in which the gateway ports in `ports` order their routes by priority. Also returns any other ports that need priorities.
 fn plan_with(
     release: &Release,
     snapshot: &Snapshot,

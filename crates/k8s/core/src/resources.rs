@@ -74,7 +74,7 @@ pub struct Resource {
     pub vanished: bool,
     /// The resource's finalizers.
     pub finalizers: Vec<String>,
-    /// Whether the resource may adopt an entry from another writer.
+    /// Whether the resource may take ownership of a config entry that something else created.
     pub migrate: bool,
     /// The resource's status.
     pub status: Status,

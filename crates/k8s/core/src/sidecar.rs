@@ -89,14 +89,14 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The ports of readiness and metrics, which callers reach without mTLS.
+    /// The readiness and metrics ports, which callers reach without mTLS.
     pub fn open_ports(&self) -> impl Iterator<Item = u16> {
         let metrics = self.metrics.as_ref().map(|metrics| metrics.port);
         self.ready_port.into_iter().chain(metrics)
     }
 }
 
-/// The proxy of a sidecar or gateway: the chart value `global.meshProxy`, or a pod's annotation `mesh-proxy`.
+/// Which proxy a sidecar or gateway runs. It is set by the chart value `global.meshProxy` or the pod annotation `mesh-proxy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MeshProxy {

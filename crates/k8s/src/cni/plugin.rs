@@ -55,7 +55,8 @@ async fn respond() -> Result<Option<Value>, Failure> {
     }
 }
 
-/// Asks the agent to verify the rules, because the node's `iptables` may be missing or use another backend.
+/// Asks the CNI node agent to verify the pod's redirection rules. The plugin cannot do so itself, because the node's `iptables` may be
+/// missing or use another backend.
 async fn verify(netns: &str, version: &str) -> Result<(), Failure> {
     let namespace = std::fs::metadata(netns)
         .map_err(|e| Failure::new(version, Code::InvalidEnvironment, format!("CNI_NETNS {netns}: {e}")))?;

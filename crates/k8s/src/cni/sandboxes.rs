@@ -60,7 +60,7 @@ pub(super) struct Sandboxes {
 }
 
 impl Sandboxes {
-    /// `directory` is where the container runtime mounts the pods' network namespaces.
+    /// Starts with no known pods. `directory` is where the container runtime mounts the pods' network namespaces.
     pub(super) fn new(directory: PathBuf) -> Result<Self> {
         let node = identity(&fs::metadata("/proc/self/ns/net").context("reading the network namespace")?);
         Ok(Self {

@@ -50,7 +50,7 @@ pub(super) async fn run(context: &Context, cluster: &Mutex<Cluster>) {
 /// Writes the ConfigMap in `namespaces`, and updates outdated copies elsewhere, which a future pod could mount.
 async fn publish(context: &Context, pem: &str, mut namespaces: BTreeSet<Str>) -> Result<()> {
     let (name, owner) = (context.install.ca_bundle_name(), owner(context).await?);
-    // If the list fails, up-to-date ConfigMaps are rewritten too, which is harmless.
+    // If listing the ConfigMaps fails, the up-to-date ones are rewritten too, which is harmless.
     let listed = compare(context, pem, &owner, &mut namespaces).await;
     let wanted = ConfigMap {
         metadata: ObjectMeta {

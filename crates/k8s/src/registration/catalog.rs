@@ -29,7 +29,7 @@ use types::Str;
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of pods planned per step, which bounds memory use.
 const PODS_PER_STEP: usize = 128;
-/// The number of consecutive passes that may read the catalog but fail to write it. After that, status 500 counts as a rejected write
+/// How many consecutive reconciliations may read the catalog but fail to write it. After that, status 500 counts as a rejected write
 /// instead of an outage.
 const FAILURES_MAX: u32 = 3;
 /// The maximum number of concurrent node reads, and of concurrent virtual IP assignments.

@@ -82,8 +82,8 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// Returns the resources of a kind in one Consul namespace or in all, sorted by UID and including vanished ones. `None` until the
-    /// kind has been listed.
+    /// Returns the resources of a kind in one Consul namespace or in all, sorted by UID. Deleted resources whose config entries may still
+    /// exist are included. Returns `None` until the kind has been listed.
     pub(super) fn resources(&self, kind: &Kind, namespace: Option<&str>) -> Option<Vec<Arc<Resource>>> {
         let wanted =
             |resource: &Arc<Resource>| namespace.is_none_or(|name| resource.target.namespace == name);

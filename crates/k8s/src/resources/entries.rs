@@ -133,7 +133,7 @@ impl Controller<'_> {
         Ok(())
     }
 
-    /// Returns `Ok(false)` if Consul rejected the write, which is reported in the status.
+    /// Executes the planned action for one config entry. If Consul rejects the write, reports that in the status and returns `Ok(false)`.
     async fn execute(&self, kind: &Kind, namespace: &str, step: Step<'_>) -> Result<bool> {
         let Step { name, claims, action, owned } = step;
         let mut query = self.query(namespace, kind.replicated());
@@ -190,8 +190,10 @@ impl Controller<'_> {
         applied(self.context.consul.put("/v1/config", query, entry).await?)
     }
 
-    /// Creates the namespace in this datacenter and in the primary, where config entries are written. A secondary normally forwards the
-    /// first write to the primary, but not while either datacenter has a server before storage format 3.
+    /// Creates the namespace in this datacenter and in the primary, where config entries are written.
+    ///
+    /// A secondary normally forwards the creation to the primary. It does not while either datacenter has a server older than storage
+    /// format 3.
     async fn ensure_namespace(&self, name: &str) -> Result<()> {
         let (consul, primary) = (&self.context.consul, self.in_primary());
         consul.ensure_namespace(name).await?;

@@ -51,7 +51,7 @@ impl Controller<'_> {
         complete
     }
 
-    /// Returns `Ok(false)` if Consul rejected the write, which is reported in the status.
+    /// Reconciles one `Registration`. If Consul rejects the write, reports that in the status and returns `Ok(false)`.
     async fn sync_registration(
         &self,
         resource: &Resource,
@@ -98,8 +98,8 @@ impl Controller<'_> {
             }
             return hold(self.context, resource, false).await.map(|()| true);
         };
-        // Check that the catalog can be read at the instance's location before recording the location in the status. Otherwise the instance
-        // could never be deregistered, which would block edits and the resource's deletion.
+        // Before recording the instance in the status, check that its datacenter, partition and namespace can be queried. Otherwise the
+        // instance could never be deregistered, which would block edits and the resource's deletion.
         if let Err(error) = self.prepare(instance).await {
             return report(self.context, resource, &failure(&error)).await.map(|()| false);
         }
@@ -122,7 +122,8 @@ impl Controller<'_> {
         Ok(found.and_then(|node| node.services).is_some_and(|services| services.contains_key(&service_id)))
     }
 
-    /// Creates the instance's namespace if it is local, and checks that its location can be read.
+    /// Creates the instance's namespace if it is in the local datacenter and partition. Then checks that the catalog can be queried for the
+    /// instance.
     async fn prepare(&self, instance: &Instance) -> Result<()> {
         let install = &self.context.install;
         if instance.datacenter == install.datacenter && instance.partition == install.partition {
@@ -156,8 +157,8 @@ impl Controller<'_> {
         let description =
             format!("External services of a terminating gateway of release {}", self.owner.release);
         let policies = consul.call(Method::GET, "/v1/acl/policies", &primary, None, TIMEOUT).await?;
-        // Tolerate a 403 unless a gateway may need a policy. In some partitions the controller cannot read ACL policies, and so has none to
-        // clean up.
+        // In some partitions the controller may not read ACL policies, so it cannot have created any to clean up. Tolerate that 403 unless
+        // a gateway may need a policy.
         if policies.status == 403 && (gateways.is_empty() || registrations.is_empty()) {
             return Ok(true);
         }

@@ -28,7 +28,7 @@ pub(super) fn custom(context: &Context, kind: &Kind, namespace: &str) -> Api<Dyn
     api(context, &GroupVersionKind::gvk(GROUP, VERSION, kind.kind), kind.plural, namespace)
 }
 
-/// Awaits a Kubernetes request with a timeout. `about` is the context of either error.
+/// Awaits a Kubernetes request with a timeout. Adds `about` as context to a timeout or a request error.
 pub(super) async fn bounded<T>(request: impl Future<Output = kube::Result<T>>, about: String) -> Result<T> {
     timeout(TIMEOUT, request).await.with_context(|| about.clone())?.context(about)
 }

@@ -183,7 +183,8 @@ impl TokenSecrets<'_> {
         TokenSecret { token: token.trim_start_matches('\u{feff}').to_owned(), owned }
     }
 
-    /// Stores a peering token, and deletes the Secret that an earlier spec named. The Secret is garbage-collected with its resource.
+    /// Stores a peering token in its Secret, and deletes the previous Secret if the spec now names a different one. Kubernetes
+    /// garbage-collects the Secret when the peering resource is deleted.
     async fn write(&self, stored: Option<Secret>, token: &str) -> Result<()> {
         let Resource { kind, name: owner, uid, status, .. } = self.resource;
         let (name, params) = (self.name(), PostParams::default());

@@ -51,8 +51,8 @@ async fn ensure_stopped(cluster: &Cluster, plan: &Uninstall) -> Result<()> {
     let live =
         ListParams::default().labels(&plan.selector).fields("status.phase!=Failed,status.phase!=Succeeded");
     let pods = Api::<Pod>::namespaced(cluster.kube.clone(), &cluster.namespace).list_metadata(&live).await?;
-    // Treat a pod as stopped once its grace period is over, which the deletion timestamp marks. A pod on a lost node is never removed. Even
-    // if it still runs, it lost its permissions when the release was deleted.
+    // Treat a pod as stopped once its deletion timestamp has passed, because a pod on a lost node is never removed. Even if such a pod
+    // still runs, it lost its permissions when the release was deleted.
     let now = SystemClock.unix_ms().cast_signed();
     let running = pods.iter().filter(|pod| {
         pod.metadata.deletion_timestamp.as_ref().is_none_or(|end| end.0.as_millisecond() > now)

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns the published bundle, which does not exist yet when the first pod of a namespace starts.
+/// Returns the CA bundle that the controller published. It may be `None` while the first pod of a namespace starts.
 pub(super) fn published() -> Option<String> {
     ca_file::read(&format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")).ok()
 }

@@ -92,7 +92,7 @@ fn command(sidecar: &Arc<Sidecar>, proxy: &Proxy) -> Result<Command> {
     std::fs::write(&file, format!("{bootstrap:#}")).with_context(|| format!("writing {file}"))?;
     xds::start(sidecar, &socket)?;
     let mut command = Command::new(program(settings.mesh_proxy)?);
-    // Envoy's AWS filters would otherwise ask the node's metadata service for credentials.
+    // Stop Envoy's AWS filters from fetching credentials from the node's EC2 metadata service.
     command.args(envoy::arguments(settings, &file)).env("AWS_EC2_METADATA_DISABLED", "true");
     Ok(command)
 }

@@ -88,7 +88,7 @@ async fn reply(sidecar: &Sidecar, endpoint: Endpoint, uri: &Uri) -> Reply {
                     sleep(POLL_INTERVAL).await;
                 }
             };
-            // A timeout is not an error, because the kubelet kills a container whose hook fails.
+            // Respond with 200 even on a timeout, because the kubelet kills a container whose hook fails.
             let _not_ready =
                 timeout(Duration::from_secs(lifecycle.startup_grace_seconds.into()), ready).await;
             text(StatusCode::OK, if is_ready(sidecar).await { "ready" } else { "not ready" })

@@ -21,7 +21,7 @@ const PACE: Pace = Pace {
 };
 /// How often to repeat the log message that says why the pod is still waiting for its registration.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
-/// The minimum time between two checks of a running sidecar. `CHECK_INTERVAL` is the maximum.
+/// The minimum time between two checks of the sidecar's token and registration. `CHECK_INTERVAL` is the maximum.
 const CHECK_GAP: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum time until the next check after a failure.

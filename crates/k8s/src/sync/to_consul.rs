@@ -1,7 +1,7 @@
-//! Keeps the instances on the sync node equal to the cluster's Services.
+//! Syncs the cluster's Services to the catalog, where they are all registered on one node.
 //!
-//! A change in the cluster is compared with a cached copy of the node. The copy is read again at every interval and after
-//! every failure, which repairs external changes.
+//! Each change in the cluster is compared with a cached copy of that node. The copy is refreshed periodically and after every failure, so
+//! that external edits to the catalog are reverted.
 
 use super::{DEBOUNCE, poller, watch_kind, when};
 use crate::{
@@ -140,7 +140,8 @@ impl Reconciler<'_> {
         Ok(())
     }
 
-    /// Returns `None` until every kind has been listed, so that an incomplete cache causes no deregistration.
+    /// Computes the instances that the catalog should have. Returns `None` until every kind has been listed, so that an incomplete cache
+    /// causes no deregistration.
     fn desired(&self) -> Option<Desired> {
         let Caches { services, slices, nodes, ingresses } = self.caches;
         let (services, slices, nodes) = (services.all()?, slices.all()?, nodes.all()?);

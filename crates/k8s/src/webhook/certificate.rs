@@ -1,7 +1,7 @@
 //! Maintains the webhook's TLS certificate in a Secret, and its CA in the webhook configuration.
 //!
-//! Every replica runs this, but none can replace a newer CA bundle with an older one. Each write is conditional on the version that was
-//! read, and the webhook configuration is read before the Secret.
+//! Every replica runs this. Two rules keep a replica from replacing a newer CA bundle with an older one: each write is conditional on the
+//! resource version, and the webhook configuration is read before the Secret.
 
 use super::{RETRY, issue::Issued, resource};
 use crate::{
@@ -195,7 +195,7 @@ fn encode(issued: &Issued) -> BTreeMap<String, ByteString> {
     fields.map(|(name, text)| (name.to_owned(), ByteString(text.as_bytes().to_vec()))).into()
 }
 
-/// Decodes a missing or damaged field as empty, which triggers renewal of the certificate.
+/// Reads the certificate, key and CA bundle from the Secret. A missing or damaged field reads as empty, which triggers renewal.
 fn decode(secret: &Secret) -> Issued {
     let field = |name: &str| {
         let bytes = secret.data.as_ref().and_then(|data| data.get(name));

@@ -143,7 +143,7 @@ impl Book {
             }
             self.shapes.extend(made.shapes);
             for choice in made.choices.iter().filter(|c| !self.elsewhere.contains(c.name)) {
-                // This example already covers the first variant.
+                // Queue examples for the enum's other variants. The current example already covers the first one.
                 let new = choice.variants[1..].iter().map(|v| (choice.name.to_owned(), (*v).to_owned()));
                 for (name, variant) in new.filter(|v| self.seen.insert(v.clone())).collect::<Vec<_>>() {
                     waiting.push_back(steps.iter().cloned().chain([Step { name, variant }]).collect());

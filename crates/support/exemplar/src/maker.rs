@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, fmt};
 /// Beyond this depth, options are `None` and sequences are empty, so that recursive types terminate.
 const DEPTH_MAX: u32 = 24;
 
-/// One step of a path to a nested enum variant. It selects the variant of the next enum with this name that the generator reaches.
+/// One step of a path to a nested enum variant. It makes the generator choose `variant` at the next enum called `name`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
     /// Name of the enum, empty for the value itself.
@@ -113,7 +113,7 @@ struct Maker<'s> {
     depth: u32,
     small: bool,
     begun: bool,
-    /// Whether to generate equal IDs. Set inside a Raft membership, which is valid only if its voter IDs are among its node IDs.
+    /// Whether all generated IDs are the same. This is set inside a Raft membership, whose voter IDs must be among its node IDs.
     equal_ids: bool,
 }
 

@@ -57,7 +57,7 @@ fn set_full(file: &Path, is_full: bool) {
     }
 }
 
-/// Lists the agent's services, each with its port, and its checks, each with its service.
+/// Lists the agent's services as `"ID port"` and its checks as `"ID service-ID"`.
 fn registered(agent: &Agent) -> (Vec<String>, Vec<String>) {
     let (services, checks) = (agent.state.all_services(), agent.state.all_checks());
     (

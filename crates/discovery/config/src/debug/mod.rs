@@ -40,7 +40,7 @@ fn dur(d: Duration) -> Json {
     Json::String(duration::format(d))
 }
 
-/// Formats the duration at `path` as it was configured, or `unset` if it was not. A negative value is shown although it acts as zero.
+/// Formats the configured duration at `path`, or `unset` if there is none. A negative duration is shown as is, though it acts as zero.
 fn written(c: &RuntimeConfig, path: &str, unset: Duration) -> Json {
     match c.written.get(path) {
         Some(Value::Text(s)) => Json::String(GoDuration(duration::parse_ns(s).unwrap_or(0)).to_string()),

@@ -93,7 +93,7 @@ pub fn build_over(
     auto_config::fill_in(&mut merged, received);
     lenient::client(&mut merged, &mut warnings);
     if !sources.flags.dev {
-        // Skip the legacy TLS fallback in dev mode, which opens both gRPC ports and means `ports.grpc` to be plaintext.
+        // Dev mode opens both gRPC ports and keeps `ports.grpc` plaintext, so it skips the legacy fallback to TLS on that port.
         lenient::grpc_over_tls(&mut merged, &mut warnings);
     }
     let merged = std::sync::Arc::new(merged);

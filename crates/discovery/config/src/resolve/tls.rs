@@ -40,7 +40,7 @@ fn misplaced(r: &Reader<'_>) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The stanza that supplies `key` for the listener `part`: its own or `tls.defaults`.
+/// Returns the path of the setting `key` for the listener `part`: `tls.<part>.<key>` if that is set, or else `tls.defaults.<key>`.
 fn owner(r: &Reader<'_>, part: &str, key: &str) -> String {
     let own = format!("tls.{part}.{key}");
     if r.is_set(&own) { own } else { format!("tls.defaults.{key}") }
@@ -73,7 +73,7 @@ fn suites(r: &Reader<'_>, path: &str) -> Vec<Str> {
         }
         out.push(Str::new(name));
     }
-    // Warn about unsupported CBC suites if another suite remains. A list of only CBC suites fails startup instead.
+    // CBC cipher suites are unsupported. Warn if the list mixes them with other suites. A list of only CBC suites fails startup instead.
     if (1..out.len()).contains(&out.iter().filter(|suite| suite.contains("_CBC_")).count()) {
         r.warn(format!("{path}: the CBC suites are ignored"));
     }

@@ -43,7 +43,7 @@ pub const NO_EFFECT_YET: &[&str] = &[
     "xds",
 ];
 
-/// Switches for which an explicit `false` asks for behavior that Praetor does not have.
+/// Boolean settings for which `false` has no effect, because Praetor does not implement that behavior.
 pub const FALSE_HAS_NO_EFFECT: &[&str] = &[
     "acl.enable_token_replication",
     "disable_anonymous_signature",

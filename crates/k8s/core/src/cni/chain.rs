@@ -36,7 +36,7 @@ pub struct Chain {
     cni_version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cni_versions: Option<Vec<String>>,
-    /// Omitted when empty: runtimes reject an empty `plugins` list, but accept a missing field.
+    /// The chained plugins. The field is omitted when empty, because runtimes reject an empty list but accept a missing field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     plugins: Vec<Plugin>,
     #[serde(flatten)]
@@ -84,7 +84,7 @@ impl Chain {
         self.plugins.iter().filter(|plugin| !plugin.is_ours()).map(|plugin| plugin.binary.as_str())
     }
 
-    /// Returns the drop-in plugin directory next to the file, if the file itself lists no other plugin.
+    /// Returns the name of the network's drop-in plugin directory, or `None` if the file itself lists another plugin.
     pub fn directory(&self) -> Option<&str> {
         self.name.as_deref().filter(|name| is_identifier(name) && self.others().next().is_none())
     }

@@ -69,7 +69,7 @@ pub struct Audit {
     problems: BTreeMap<(Str, Reason), Notice>,
     /// The number of sidecars that did not respond, and whose state is therefore unknown.
     pub unreachable: usize,
-    /// Whether the audit learned which pods the controller refuses to register. If not, their count must not be reported as zero.
+    /// Whether the controller reported which pods it refuses to register. If not, the number of refused pods is unknown rather than zero.
     pub knows_refusals: bool,
 }
 

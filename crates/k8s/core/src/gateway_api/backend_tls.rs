@@ -107,7 +107,7 @@ impl<'a> Policies<'a> {
                 item.controller_name != CONTROLLER
                     || class::is_left_alone(self.snapshot, classes, &gateway_of(item))
             };
-            // Preserve the order of existing ancestors, as for the parents of a route.
+            // Preserve the order of the existing ancestors, so that controllers do not keep reordering each other's items.
             let mut ancestors = policy.object.status.ancestors.clone().unwrap_or_default();
             ancestors.retain(|item| is_foreign(item) || problems.contains_key(&gateway_of(item)));
             for (gateway, problem) in problems {

@@ -28,7 +28,7 @@ pub(super) struct Certificate<'a> {
     pub(super) id: String,
     pub(super) key: Key,
     pub(super) pair: &'a KeyPair,
-    /// False while a serving pod lacks the certificate's volume.
+    /// Whether every serving pod of the gateway has mounted the certificate's volume.
     pub(super) is_mounted: bool,
 }
 

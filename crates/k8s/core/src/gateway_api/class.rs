@@ -158,8 +158,8 @@ fn report(
     statuses.set(class, status);
 }
 
-/// Whether this Gateway's items in route and policy statuses must be left unchanged. That is the case if the Gateway or its class is
-/// malformed, or if another Helm release serves it.
+/// Whether the route and policy status items that refer to this Gateway must be left unchanged. True if the Gateway or its class is
+/// malformed, or if another Helm release serves the Gateway.
 pub(super) fn is_left_alone(snapshot: &Snapshot, classes: &Classes<'_>, gateway: &Key) -> bool {
     snapshot.get(gateway).is_some_and(|object| match object.content::<GatewaySpec>() {
         Ok(spec) => matches!(

@@ -55,7 +55,8 @@ pub(super) fn ignore_case(matched: &mut HttpMatch) {
     }
 }
 
-/// Sets a redirect's missing port to the scheme's default port, or else the listener port, unless Envoy would choose the same.
+/// Fills in a redirect's missing port with the scheme's default port, or else the listener's port. The port stays unset if Envoy would
+/// choose the same one.
 pub(super) fn derive_redirect_port(rule: &mut HttpRule, listener: u16) {
     if let Some(redirect) = rule.filters.policy.redirect.as_mut().filter(|redirect| redirect.port == 0) {
         redirect.port =
@@ -63,7 +64,7 @@ pub(super) fn derive_redirect_port(rule: &mut HttpRule, listener: u16) {
     }
 }
 
-/// Returns the new path prefix for `matched`. A Gateway API match (`spec`) expands to several entry matches, and `matched` is one.
+/// Returns the replacement path prefix for `matched`, one of the config entry matches generated from the Gateway API match `spec`.
 fn replace_prefix(modifier: &PathModifier, spec: &MatchSpec, matched: &HttpMatch) -> Result<Str, String> {
     let (how, path) = (&modifier.r#type, &spec.path.r#type);
     if (how, path) != (&ModifierType::Prefix, &PathType::Prefix) {
@@ -338,13 +339,13 @@ impl<'a> Filters<'a> {
         self.timeouts.request_timeout.get_or_insert(NO_TIMEOUT);
     }
 
-    /// Adds a placeholder to `original` for each header condition that the filters add. Header conditions count towards a match's
+    /// Adds a placeholder header condition to `original` for each one that the filters add, so that they count towards the match's
     /// precedence.
     pub(super) fn rank(&self, original: &mut HttpMatch) {
         original.headers.extend(self.without_headers.iter().map(|_| HttpNamedMatch::default()));
     }
 
-    /// Builds a config entry rule without `Services`. `matched` is one of the entry matches that the Gateway API match `spec` expands to.
+    /// Builds a rule without `Services` for `matched`, one of the config entry matches generated from the Gateway API match `spec`.
     pub(super) fn rule(&self, spec: &MatchSpec, mut matched: HttpMatch) -> Result<HttpRule, String> {
         let mut filters = self.request.clone();
         if self.timeouts != RouteTimeoutFilter::default() {

@@ -94,8 +94,8 @@ pub(super) fn merge<'a>(
     merged
 }
 
-/// Returns a problem if a ListenerSet's `listener` would take traffic from the Gateway's listener `other`, through a more specific hostname
-/// or certificate. Taking traffic is allowed if the ListenerSet's namespace may attach routes to `other`.
+/// Returns a problem if a ListenerSet's `listener` would take traffic from the Gateway's listener `other` by having a more specific
+/// hostname or certificate. This is allowed only if the ListenerSet's namespace may attach routes to `other`.
 fn takeover(snapshot: &Snapshot, listener: &Listener<'_>, other: &Listener<'_>) -> Option<Problem> {
     if !other.is_declared_by_gateway()
         || other.route_kind.is_none()

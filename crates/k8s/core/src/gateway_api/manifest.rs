@@ -14,7 +14,7 @@ pub(super) fn digest(value: &Value) -> String {
     types::text::hex(&Sha256::digest(value.to_string())[..8])
 }
 
-/// Serializes an object and annotates it with its digest, so that a later comparison also notices a removed field.
+/// Serializes an object and annotates it with its digest. The digest lets a later comparison detect that a desired field was removed.
 pub(super) fn of(mut object: impl Serialize + Metadata<Ty = ObjectMeta>) -> Value {
     let digest = digest(&without_type(json!(object)));
     object.metadata_mut().annotations.get_or_insert_default().insert(DIGEST_ANNOTATION.to_owned(), digest);
@@ -29,7 +29,7 @@ fn without_type(mut object: Value) -> Value {
     object
 }
 
-/// Whether `found` is a superset of `desired`. The API server adds defaults and omits empty values.
+/// Whether `found` is a superset of `desired`. Equality would be too strict, because the API server adds defaults and omits empty values.
 pub(super) fn contains(found: &Value, desired: &Value) -> bool {
     match desired {
         Value::Object(fields) => fields.iter().all(|(name, value)| match (name.as_str(), value) {

@@ -143,7 +143,7 @@ impl<'a> Membership<'a> {
             || self.is_named(service)
     }
 
-    /// Whether the Service's name has a mesh instance, or a config entry that this controller does not own.
+    /// Whether the mesh has an instance with the Service's name, or a config entry with that name that this controller does not own.
     pub(super) fn is_named(&mut self, service: &Key) -> bool {
         self.is_known(self.mesh_name(service))
     }
@@ -214,7 +214,7 @@ impl<'a> Membership<'a> {
         self.endpoints(key).into_iter().find_map(|(slice, endpoint)| {
             let target = slice.target(&port.name)?;
             let pod = self.pods_at(endpoint.address).find(|pod| pod.other_ports.contains(&target))?;
-            // A Service's ports are registered in the catalog only if a transparent proxy can dial them.
+            // The catalog has the Service's port number only if a transparent proxy can dial the Service. Otherwise use the target port.
             let is_dialed = pod.is_transparent && cluster_ips(service).any(|address| address.is_ipv4());
             Some(if is_dialed { number } else { target.into() })
         })

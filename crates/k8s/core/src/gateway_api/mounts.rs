@@ -74,7 +74,7 @@ fn choose_ids(volumes: &BTreeMap<&str, &str>, renamed: &str, claims: &mut [Claim
             id.clone_into(&mut certificate.id);
             continue;
         }
-        // Derive another ID while this one is taken. A renamed listener may still use the volume with this ID.
+        // Rehash the ID until no existing volume has it. A renamed listener may still be using a volume with the original ID.
         while volumes.contains_key(certificate.id.as_str()) {
             certificate.id = digest(&certificate.id.as_str().into());
         }

@@ -132,7 +132,7 @@ fn spec<T: DeserializeOwned>(object: &Value) -> Result<T, DecodeError> {
     optional_spec(object)?.map_or_else(|| decode(&json!({})), Ok)
 }
 
-/// The CRD allows a GatewayPolicy without a `spec`. Such a policy has no target and no requirements.
+/// Decodes a GatewayPolicy. The CRD allows one without a `spec`, which then has no target and no requirements.
 fn gateway_policy(object: &Value) -> Result<GatewayPolicy, DecodeError> {
     let Some(policy) = optional_spec::<GatewayPolicy>(object)? else { return Ok(GatewayPolicy::default()) };
     match policy.target_ref.kind {
@@ -141,7 +141,7 @@ fn gateway_policy(object: &Value) -> Result<GatewayPolicy, DecodeError> {
     }
 }
 
-/// Validates against the schema first, because the config entry decoder coerces types.
+/// Decodes a RoutePolicyFilter. It is checked against its schema first, because the config entry decoder would coerce wrong types.
 fn policy_filter(object: &Value) -> Result<RoutePolicyFilter, DecodeError> {
     let no_partition = |path: &str, record: &Value| match record["partition"].as_str() {
         None | Some("") => Ok(()),

@@ -156,7 +156,7 @@ impl Pairs {
             let mut found: Vec<usize> =
                 range.take_while(|(other, _)| other.starts_with(key)).flat_map(|(_, i)| i).copied().collect();
             if matches!(field, Field::Hostname) {
-                // A wildcard excludes the hostnames of more specific listeners.
+                // Drop the rules whose hostnames do not overlap. A wildcard does not cover the hostnames of more specific listeners.
                 found.retain(|i| rules[group[0]].scope.overlaps(&rules[*i].scope));
             }
             found.sort_unstable();

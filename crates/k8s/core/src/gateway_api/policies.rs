@@ -104,7 +104,7 @@ fn apply(
         return conflict("trustedHops");
     }
     if let Some(access) = &policy.access {
-        // The servers treat an empty access list as unrestricted.
+        // Reject an empty access list, because the servers would treat it as unrestricted.
         if access.is_empty() {
             return Err("access is empty".to_owned());
         }

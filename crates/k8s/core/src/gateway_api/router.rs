@@ -32,7 +32,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// `port` is the parent Service's port, if the route specifies one.
+    /// Translates a route's rules for the router of `service`. `port` is the parent Service's port, if the route specifies one.
     pub(super) fn new(
         release: &Release,
         (route, service): (&Key, &Key),

@@ -92,7 +92,8 @@ fn attach_to_gateways<'a>(
     reports
 }
 
-/// Makes the config entries of a malformed route deny all requests. Returns the error as conditions for its current and previous parents.
+/// Makes the config entries of a malformed route deny all requests. Returns status conditions that report the decoding error for each of
+/// the route's current and previous parents.
 fn refuse<'a>(
     object: &'a Object,
     malformed: &'a Malformed,
@@ -112,7 +113,8 @@ fn refuse<'a>(
     references.map(|reference| (reference, Condition::refused(&problem))).collect()
 }
 
-/// Updates `status.parents` without reordering it. Controllers that each moved their own items to the end would rewrite the status forever.
+/// Updates `status.parents` without reordering it. If each controller moved its own items to the end, they would rewrite the status
+/// forever.
 fn report(
     route: &Object,
     reports: Reports<'_>,

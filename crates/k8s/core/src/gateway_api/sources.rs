@@ -16,7 +16,7 @@ use types::{
     record::Map,
 };
 
-/// The kinds of source objects that an entry cannot exist without.
+/// The kinds of source objects that a config entry requires in order to exist.
 const REQUIRED: [Kind; 8] = [
     Kind::Service,
     Kind::GatewayClassConfig,
@@ -110,7 +110,7 @@ impl<'a> Sources<'a> {
             .is_some_and(|(key, created)| self.is_missing(&key) && self.is_lost(kind, Some(created)))
     }
 
-    /// Whether to keep a stale entry: a source object was deleted with its CRD, and none was deleted individually.
+    /// Whether to keep a stale entry. True if its missing source objects were all deleted together with their CRDs, not individually.
     pub(super) fn keeps(&mut self, entry: &ConfigEntry) -> bool {
         let mut missing: Vec<_> = REQUIRED.into_iter().filter_map(|kind| recorded(entry, kind)).collect();
         if missing.is_empty() {

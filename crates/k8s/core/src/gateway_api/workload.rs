@@ -129,7 +129,7 @@ pub(super) fn existing_service<'a>(
     service.content().ok().filter(|_| service.metadata.is_owned_by(&gateway.object.metadata))
 }
 
-/// Filters inherited labels or annotations, so that they cannot configure the mesh.
+/// Drops the `consul.hashicorp.com/` keys from inherited labels or annotations, so that they cannot configure the mesh.
 fn inherited(given: &Labels) -> Labels {
     given.clone().into_iter().filter(|(name, _)| !name.starts_with(annotations::PREFIX)).collect()
 }

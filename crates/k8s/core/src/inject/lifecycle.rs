@@ -168,7 +168,8 @@ impl Lifecycle {
         // The kubelet sends SIGTERM to a non-native sidecar and the application at the same time, so delay the sidecar too.
         delay_shutdown(sidecar, self.delay);
         if lifecycle.startup_grace_seconds > 0 {
-            // The kubelet starts the next container when this hook returns. A failed hook would restart the sidecar.
+            // Wait for the proxy in a `postStart` hook, because the kubelet starts the next container only when the hook returns. The hook
+            // ignores failure, which would restart the sidecar.
             let script = "curl -s -o /dev/null --noproxy '*' --retry \"$1\" --retry-delay 1 --retry-connrefused \
                           --retry-max-time \"$1\" --max-time \"$1\" \"$2\" || true";
             let seconds = lifecycle.startup_grace_seconds.to_string();

@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// Returns `None` if the pod has no new containers, or no record of the containers already adapted.
+/// Adapts the containers added since injection. Returns `None` if there are none, or if the pod has no record of its adapted containers.
 pub(super) fn adapt(
     values: &Values,
     target: &Target<'_>,
@@ -74,8 +74,8 @@ fn is_sidecar(container: &Container) -> bool {
     !is_own_container(container) && container.name != INIT
 }
 
-/// Adds probe listeners to the settings of all injected containers. They have the same settings, because a pod with traffic redirection has
-/// only one sidecar.
+/// Adds probe listeners to the settings of all injected containers. These containers share one set of settings, because a pod with traffic
+/// redirection has only one sidecar.
 fn add_listeners(new: Listeners, mut settings: Settings, pod: &mut Pod) -> Result<(), Refusal> {
     if !new.exposed.is_empty() {
         let name = key("exposed-paths");

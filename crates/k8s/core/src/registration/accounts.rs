@@ -88,8 +88,8 @@ impl Cluster {
                 true,
                 format!("its ServiceAccount {account:?} does not exist, so it cannot log in as {name:?}"),
             ),
-            // A pod named after its ServiceAccount stays registered. It may have logged in before the account was annotated with another
-            // name.
+            // A pod whose service has the same name as its ServiceAccount stays registered. It may have logged in before the account was
+            // annotated with another service name.
             Some(identity) => object(
                 name == account,
                 format!(

@@ -45,7 +45,7 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    /// Returns `None` if the pod is not a gateway.
+    /// Reads a pod's gateway annotations. Returns `None` if the pod is not a gateway.
     pub(super) fn read(annotations: Annotations<'_>) -> Result<Option<Self>, Invalid> {
         let required =
             |key| annotations.text(key).map(Str::new).ok_or_else(|| Invalid::new(key, "is required"));
@@ -107,7 +107,7 @@ impl Gateway {
                 Ok(Some((address, port))) => {
                     fields.tagged_addresses.insert("wan".into(), TaggedAddress { address, port });
                 }
-                // Without a WAN address, remote datacenters would dial the pod's address, which they cannot reach.
+                // Reject a mesh gateway without a WAN address. Remote datacenters would dial its pod address, which they cannot reach.
                 Err(reason) if self.is_mesh() => return Err(reason),
                 Ok(None) | Err(_) => {}
             }

@@ -154,8 +154,8 @@ struct FoundPod {
     name: Option<Str>,
     rows: Vec<RowKey>,
     index: u64,
-    /// The instance's mesh service, and the cluster IP of its primary Service if that has one. `None` without transparent proxy or a
-    /// primary Service.
+    /// The instance's mesh service, and its claim to the cluster IP of its primary Service, if any. `None` if the pod has no transparent
+    /// proxy or no primary Service.
     primary: Option<(Service, Option<Claim>)>,
 }
 
@@ -323,8 +323,8 @@ impl Ledger {
         let Some(Ok(pod)) = cluster.pods.get(uid) else { return Ok(registration) };
         let Err(name_error) = cluster.check_names(pod, &registration.name) else { return Ok(registration) };
         let is_registered = self.entries.get(uid).is_some_and(|entry| {
-            // Check that the pod already has rows under these names. A service's row IDs contain its name, so either its service row or its
-            // proxy row is proof. A gateway's ID does not, so compare its name directly.
+            // Check that the pod is already registered under these names. For a service, a matching service row or proxy row proves it,
+            // because row IDs contain the service name. A gateway's row ID lacks the name, so compare the name directly.
             (pod.gateway.is_none() || entry.name.as_ref() == Some(&registration.name))
                 && row_keys(&registration)
                     .chunks(2)
@@ -333,8 +333,8 @@ impl Ledger {
         if !(name_error.keeps_registered && is_registered) {
             return Err(Box::new(Notice::failure(&registration.pod, name_error.reason)));
         }
-        // Post a warning event, with two exceptions. A terminating pod's ServiceAccount is often deleted with it, and a failure to list
-        // ServiceAccounts is logged once for all pods.
+        // Post a warning event, unless the pod is terminating, because its ServiceAccount is often deleted with it. Also skip the event if
+        // ServiceAccounts could not be listed, because that failure is logged once for all pods.
         if pod.health != Health::Terminating && cluster.accounts_listed {
             let message = format!(
                 "The pod stays registered as service {}, but {}.",

@@ -38,8 +38,8 @@ pub(super) fn name(pod: &Workload, selecting: &[&KubeService], acls: bool) -> St
     }
     let names_match = pod.first_container == pod.service_account || pod.first_container == pod.pod.name;
     match primary(pod, None, selecting) {
-        // Prefer a container that is named like the pod or its ServiceAccount over a NodePort or LoadBalancer Service. Such a Service, like
-        // `dashboard-nodeport`, is rarely named after the application.
+        // A NodePort or LoadBalancer Service, like `dashboard-nodeport`, is rarely named after the application. Use the first container's
+        // name instead if it matches the name of the pod or its ServiceAccount.
         Some(service) if service.kind == ServiceType::ClusterIp || !names_match => service.name.clone(),
         _ => pod.first_container.clone(),
     }

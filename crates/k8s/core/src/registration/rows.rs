@@ -71,8 +71,10 @@ pub struct Registration {
 }
 
 impl Cluster {
-    /// Returns a pod's registration, or `None` if the pod is deleted, finished or has no address. `registered_as` is the pod's current
-    /// service name. The pod keeps it, because its certificate and open connections use that name.
+    /// Returns a pod's registration, or `None` if the pod is deleted, finished or has no address.
+    ///
+    /// `registered_as` is the pod's current service name. The name never changes, because the pod's certificate and open connections use
+    /// it.
     ///
     /// # Errors
     /// The pod cannot be registered.
@@ -293,7 +295,7 @@ impl Cluster {
 
     fn upstream(&self, upstream: &Upstream) -> UpstreamRow {
         let local = upstream.partition.is_none() && upstream.peer.is_none() && upstream.datacenter.is_none();
-        // If Consul namespaces are off, drop an upstream's namespace that names a Kubernetes namespace. All services are then in `default`.
+        // If Consul namespaces are off, all services are in `default`. Drop an upstream's namespace if it names a Kubernetes namespace.
         let flattened = |name: &str| {
             local && self.settings.namespaces == NamespaceMapping::Off && self.namespaces.contains(name)
         };

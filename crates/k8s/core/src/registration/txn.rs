@@ -156,7 +156,7 @@ pub(crate) struct Sidecar {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Expose {
-    /// Passed through from the annotation; the servers validate the paths.
+    /// The exposed paths, copied unchecked from the pod's annotation. The servers validate them.
     pub(crate) paths: Value,
 }
 

@@ -81,11 +81,10 @@ pub struct VirtualIps {
 }
 
 impl VirtualIps {
-    /// Initializes the virtual IP assignments from the first catalog snapshot, as the previous controller left them. Later calls do
-    /// nothing.
+    /// Recovers the previous controller's virtual IP assignments from the first catalog snapshot. Later calls do nothing.
     ///
-    /// Catalog rows show only the address of each pod's primary Service. Other addresses that no pod claims any more are removed when the
-    /// service's address list is rewritten.
+    /// Only the address of each pod's primary Service can be recovered from catalog rows. Any other address that no pod claims is removed
+    /// when the service's virtual IPs are next written.
     pub fn adopt(&mut self, snapshot: &Snapshot) {
         if std::mem::replace(&mut self.adopted, true) {
             return;
@@ -194,7 +193,7 @@ impl VirtualIps {
     }
 }
 
-/// Picks the mesh service with the best-ranked claim to an address. A tie gives `None`, except between services named like the Service.
+/// Picks the mesh service with the best-ranked claim to an address. Returns `None` on a tie, unless the rank is `SameName`.
 fn winner(claimants: &Claimants<'_>) -> Option<(Rank, Service)> {
     let (rank, namespace, name) = claimants.first()?;
     let is_clear =

@@ -33,7 +33,7 @@ pub(super) struct Metadata {
 /// An object whose parts are decoded separately, so that its identity is known even if a part is malformed.
 pub(super) struct Manifest<'a> {
     pub(super) metadata: Metadata,
-    /// Left undecoded, because its type depends on the kind.
+    /// The raw `spec`. It is not decoded here, because its type depends on the resource kind.
     pub(super) spec: &'a Value,
     pub(super) status: Status,
     /// The first unknown top-level field.

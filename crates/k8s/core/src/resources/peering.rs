@@ -222,8 +222,8 @@ impl Resource {
                     format!("Secret {secret_name} does not exist or has no key {key}"),
                 );
             }
-            // Do not resubmit a token that the active peering was established with, because tokens are single-use. The status may not show
-            // this, if the controller stopped before writing it.
+            // Peering tokens are single-use, so do not resubmit the one that established the active peering. Check the peering's metadata,
+            // because the controller may have stopped before recording the token in the status.
             let in_use = state == "ACTIVE" && meta.k8s_token_digest == Some(digest(token));
             if !in_use && (!is_own || !recorded || raised) {
                 return Step::Establish;

@@ -111,8 +111,10 @@ pub(super) fn validate(kind: &Kind, manifest: &Manifest<'_>, install: &Install) 
     Shape::of(kind).check("spec", manifest.spec, &|path, record| check_namespace(path, record, install))
 }
 
-/// Rejects a namespace field while Consul namespaces are off. Service identities then have no namespace, so a `deny` intention with the
-/// field would match nothing. Silently dropping the field would extend an `allow` to every Kubernetes namespace.
+/// Rejects a namespace field while Consul namespaces are off.
+///
+/// Service identities then have no namespace, so a `deny` intention with the field would match nothing. Ignoring the field is not safe
+/// either, because an `allow` intention would then cover every Kubernetes namespace.
 fn check_namespace(path: &str, record: &Value, install: &Install) -> Result<(), String> {
     let location = Location::deserialize(record).map_err(|e| format!("{path}: {e}"))?;
     let other = |given: Option<&str>, own: &str| given.is_some_and(|name| !name.is_empty() && name != own);

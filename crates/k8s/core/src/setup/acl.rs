@@ -182,7 +182,7 @@ fn in_all_namespaces(rules: &[String]) -> String {
 }
 
 impl Acls {
-    /// Returns the name of a policy or role. Both are global, so in a secondary datacenter the name includes the datacenter.
+    /// Returns the name of an ACL policy or role. Their names are shared by all datacenters, so a secondary appends its datacenter name.
     pub fn global_name(&self, component: &str, kind: &str) -> String {
         let suffix = if self.primary.is_some() { format!("-{}", self.datacenter) } else { String::new() };
         format!("{}-{component}-{kind}{suffix}", self.full_name)

@@ -61,8 +61,8 @@ impl Drain {
         Self { grace, quiet, last_busy: Duration::ZERO, total: None }
     }
 
-    /// Records a traffic sample taken `elapsed` after the start, and returns whether the drain is complete. The drain waits for a
-    /// running application, which may still need its upstreams.
+    /// Records a traffic sample taken `elapsed` after the drain began, and returns whether the drain is complete. It is never complete
+    /// while the application runs, because the application may still need its upstreams.
     pub fn is_done(&mut self, elapsed: Duration, traffic: Traffic, application_runs: bool) -> bool {
         let changed = self.total.replace(traffic.total).is_some_and(|total| total != traffic.total);
         if traffic.active > 0 || changed {

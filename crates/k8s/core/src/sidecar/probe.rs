@@ -8,8 +8,9 @@ pub const REQUESTS_MAX: usize = 10;
 /// The HTTP path of a rewritten TCP probe. It equals the sidecar's readiness path, which [`Probe::exposed_path`] relies on.
 pub const TCP_PATH: &str = "/ready";
 
-/// An application probe that the sidecar runs for the kubelet. The probe's listener is unauthenticated, so callers cannot alter the request
-/// and see only the status.
+/// An application probe that the sidecar runs for the kubelet.
+///
+/// The probe's listener is unauthenticated. For safety, it always sends the same request, and returns only the status to the caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Probe {

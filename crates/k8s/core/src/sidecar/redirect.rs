@@ -120,11 +120,11 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Builds the pod's rules. Besides `excluded`, these bypass the proxy: its own traffic and ports, the ports that Services expose, and
-    /// the Kubernetes API server.
+    /// Builds the pod's redirection rules. In addition to `excluded`, the following bypass the proxy: the sidecar's own traffic and ports,
+    /// the ports that Services expose, and the Kubernetes API server.
     ///
-    /// IPv6 is redirected only to the built-in proxy, and only if IPv6 addresses are registered. Without them, the proxy would treat calls
-    /// to mesh services as passthrough traffic.
+    /// IPv6 is redirected only to the built-in proxy, and only if IPv6 addresses are registered. Without those addresses, the proxy would
+    /// treat calls to mesh services as passthrough traffic.
     ///
     /// # Errors
     /// The registration has no inbound port, or invalid exposed ports.

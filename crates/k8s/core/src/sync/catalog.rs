@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt};
 use types::{names::DEFAULT, txn::TXN_OPS_MAX};
 
-/// Half of the servers' default limit on the size of a transaction.
+/// The size limit of one transaction, which is half of what the servers accept by default.
 const TRANSACTION_BYTES: usize = 256 * 1024;
 const CHECK_NAME: &str = "Kubernetes Readiness Check";
 

@@ -37,8 +37,8 @@ struct Template<'a> {
 
 /// Returns the desired instances of all Services. `owner` identifies this cluster.
 ///
-/// A Service with an invalid annotation gets no new instances. Its instances in `registered` keep their definition but still track their
-/// endpoints, so a typo causes neither an outage nor stale addresses.
+/// A Service with an invalid annotation gets no new instances. Its existing instances in `registered` keep their settings, so that a typo
+/// causes no outage. They still follow the Service's endpoints, so that their addresses do not go stale.
 pub fn desired<'a>(
     config: &Config,
     owner: &str,

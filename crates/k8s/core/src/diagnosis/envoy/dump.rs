@@ -196,7 +196,7 @@ pub(super) struct CidrRange {
 #[serde(default)]
 pub(super) struct Filter {
     pub(super) name: String,
-    /// Lenient, because an extension may use the same field names with other types.
+    /// The filter's configuration. Decoding errors are ignored, because an extension may use the same field names with other types.
     pub(super) typed_config: Lenient<FilterConfig>,
 }
 

@@ -56,7 +56,7 @@ pub(super) fn add(
             }
         }
     }
-    // List the remaining rejected configurations as listeners of their own. They could not be decoded, so they matched no listener.
+    // Add a listener for each remaining rejected configuration. These failed to decode, so they match none of the listeners above.
     summary.listeners.extend(rejected.into_iter().map(|(name, why)| Listener {
         name,
         rejected: Some(why),

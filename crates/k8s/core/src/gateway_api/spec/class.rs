@@ -24,7 +24,7 @@ structs! {
         map_privileged_container_ports: u16,
         metrics: MetricsConfig,
         deployment: DeploymentConfig,
-        /// Set from an annotation on the GatewayClass.
+        /// Whether gateways detect misdirected requests. An annotation on the GatewayClass turns this on.
         #[serde(skip)]
         detects_misdirected_requests: bool,
     }

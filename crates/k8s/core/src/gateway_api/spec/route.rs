@@ -22,7 +22,8 @@ constants!(FilterType {
 pub(in crate::gateway_api) struct RuleSpec {
     #[serde(default)]
     pub(in crate::gateway_api) matches: Vec<MatchSpec>,
-    /// Decoded separately from the matches. If the action is malformed, the matches still say which requests must fail.
+    /// The rule's other fields. They are decoded separately, so that if they are malformed, the matches still identify the requests to
+    /// fail.
     #[serde(flatten)]
     pub(in crate::gateway_api) action: Isolated<Action>,
 }

@@ -10,7 +10,7 @@ structs! {
     #[derive(Serialize)]
     struct Status {
         conditions: Option<Vec<StoredCondition>>,
-        /// This field has a different type in some Gateway API versions.
+        /// The features of a GatewayClass. A value that fails to decode is ignored, because its type varies between Gateway API versions.
         #[serde(default, deserialize_with = "or_none")]
         supported_features: Option<Vec<Feature>>,
         addresses: Option<Vec<Address>>,

@@ -11,7 +11,7 @@ pub(super) fn start_rollout(old: &Value, new: &mut Value) {
     }
 }
 
-/// Returns the IDs of the certificates that the new pod mounts.
+/// Completes the Deployment's rollout, and returns the IDs of the certificates that the new pod mounts.
 pub(super) fn finish_rollout(world: &mut World) -> BTreeSet<String> {
     world.settle();
     let deployment = world.object(Kind::Deployment, "edge/gw");

@@ -213,7 +213,7 @@ fn admit_one(random: &mut Random) -> bool {
     let context = format!("{namespace:?} {} {:?}", json!(all_resources(spec)), injection.violation);
 
     assert_eq!(namespace.accepts(spec), injection.violation.is_none(), "{context}");
-    // A quota may still reject a BestEffort pod with annotated sidecar resources. They change its QoS class, so other quotas apply.
+    // Annotated sidecar resources change the QoS class of a BestEffort pod. Different quotas then apply, and they may reject the pod.
     let changes_scope = annotated && class(&case.pod["spec"]) == "BestEffort";
     assert!(tight || changes_scope || namespace.accepts(spec), "{context}");
     if !guaranteed && namespace.accepts(&configured["spec"]) {
