@@ -1,7 +1,7 @@
 //! Detects configuration errors that would stop an agent from starting. The agent and `validate` share these checks.
 //!
-//! Add a new check to [`settings`], or to [`host`] if it depends on the host. `tests/differential/startup.py` compares both with a real
-//! agent's behavior.
+//! Add a new check to [`settings`], or to [`host`] if it depends on the host.
+//! `tests/differential/startup.py` compares both with a real agent's behavior.
 
 pub(crate) mod definitions;
 pub(crate) mod features;

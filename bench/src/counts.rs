@@ -1,7 +1,7 @@
 //! Counts system calls, context switches, instructions and allocations per operation. These are far more reproducible than timings.
 //!
-//! Counting slows an agent, so each counter gets its own run of the load after the timed run. An unavailable count is NaN, and the reason
-//! is printed once.
+//! Counting slows an agent, so each counter gets its own run of the load after the timed run.
+//! An unavailable count is NaN, and the reason is printed once.
 
 mod callgrind;
 mod perf;

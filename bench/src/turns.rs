@@ -1,7 +1,7 @@
 //! Makes the benchmarks of two builds take turns, so that a change in the machine's speed affects both alike.
 //!
-//! Each build's benchmark ("scenario") has a thread, and one thread runs at a time. A scenario that never calls [`timed`] runs without
-//! interruption.
+//! Each build's benchmark ("scenario") has a thread, and one thread runs at a time.
+//! A scenario that never calls [`timed`] runs without interruption.
 
 use crate::cpu;
 use anyhow::{Result, anyhow};

@@ -133,8 +133,8 @@ impl Store {
                     Some(entry) => self.admit_entry(&entry)?,
                     None => self.admit_deletion(&export.tenancy(), &key_of(&export.tenancy()))?,
                 }
-                // Reject a write that changes nothing, to keep it out of the log. On this error, the sender reads the resource and responds
-                // with that.
+                // Reject a write that changes nothing, to keep it out of the log.
+                // On this error, the sender reads the resource and responds with that.
                 let answer = self.dry_run(command);
                 let changes = matches!(
                     answer,
@@ -145,8 +145,8 @@ impl Store {
             Command::Txn { ops, .. } => ops.iter().enumerate().try_for_each(|(at, op)| {
                 self.admit_op(op).map_err(|e| Str::from(format!("operation {at}: {e}")))
             }),
-            // Verify the first chunk of a snapshot archive here, because an agent of an earlier release forwards an archive without
-            // verifying it.
+            // Verify the first chunk of a snapshot archive here,
+            // because an agent of an earlier release forwards an archive without verifying it.
             Command::RestoreChunk { at: 0, data, .. } => {
                 Verifier::new(io::sink()).write_all(data).map_err(|e| Str::from(e.to_string()))
             }
@@ -164,8 +164,8 @@ impl Store {
             Command::Register(request) if !request.peer.is_local() => {
                 Err("cannot register requests with PeerName in them".into())
             }
-            // Reject deregistering rows imported from a peer, which are read-only. With an unknown peer name, the request is allowed and
-            // does nothing.
+            // Reject deregistering rows imported from a peer, which are read-only.
+            // With an unknown peer name, the request is allowed and does nothing.
             Command::Deregister(request)
                 if self.peering_named(request.tenancy.partition(), request.peer.as_str()).is_some() =>
             {

@@ -83,8 +83,8 @@ impl Applier {
         Ok(self.store.clone())
     }
 
-    /// Returns the states that a restore has replaced. The caller should drop them on another thread, because freeing a large one takes
-    /// long.
+    /// Returns the states that a restore has replaced.
+    /// The caller should drop them on another thread, because freeing a large one takes long.
     pub fn take_retired(&mut self) -> Vec<Store> {
         std::mem::take(&mut self.retired)
     }

@@ -80,8 +80,8 @@ impl Store {
             .then(|| Command::Export(Box::new(ExportCommand { partition, change, version: Str::default() })))
     }
 
-    /// Dry-runs a command on a copy of the state. A failing write in storage format 4 is then never logged, where it would block a
-    /// downgrade.
+    /// Dry-runs a command on a copy of the state.
+    /// A failing write in storage format 4 is then never logged, where it would block a downgrade.
     pub(crate) fn dry_run(&self, command: &Command) -> CommandResponse {
         self.clone().simulate(command)
     }

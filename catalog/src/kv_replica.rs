@@ -50,8 +50,8 @@ impl Store {
         self.owner_exists(tenancy)?;
         self.replicas.check_disjoint(tenancy, prefix)?;
         let Some(table) = self.kv_table(tenancy) else { return Ok(()) };
-        // Refuse to replicate over a key that has a lock or TTL, because releasing the lock or expiring the key would modify the read-only
-        // replica.
+        // Refuse to replicate over a key that has a lock or TTL,
+        // because releasing the lock or expiring the key would modify the read-only replica.
         match table
             .list(prefix)
             .find(|entry| !overwrite || entry.session.is_some() || table.has_ttl(&entry.key))

@@ -29,8 +29,8 @@ impl Linked {
 }
 
 impl Store {
-    /// Resolves a token's policies and roles. The returned token also links its namespace's default policies and roles, so agents need not
-    /// look those up.
+    /// Resolves a token's policies and roles.
+    /// The returned token also links its namespace's default policies and roles, so agents need not look those up.
     pub fn resolve_token(&self, token: Arc<AclToken>) -> Resolved {
         let own = self.acl.resolve(token);
         let tenancy = &own.token.tenancy;

@@ -60,8 +60,8 @@ impl<V: Clone> PrefixMap<V> {
         if self.0.len() >= PREFIXES_MAX && !self.0.contains_key(&(tenancy.clone(), prefix.clone())) {
             return Err(format!("the datacenter already has the maximum of {PREFIXES_MAX} prefixes").into());
         }
-        // Check for overlap before proposing, because even a rejected command in the Raft log would raise the storage format and block a
-        // downgrade.
+        // Check for overlap before proposing,
+        // because even a rejected command in the Raft log would raise the storage format and block a downgrade.
         self.check_disjoint(tenancy, prefix)
     }
 }

@@ -50,8 +50,8 @@ impl Store {
         let table = self.catalog.node_table(tenancy, peer)?;
         table.rows.get(table.by_id.get(&fold(id))?).map(|row| &row.node)
     }
-    /// Dry-runs a command on a copy of the state, without logging it. All lock delays count as expired, because the command has no
-    /// timestamp yet.
+    /// Dry-runs a command on a copy of the state, without logging it.
+    /// All lock delays count as expired, because the command has no timestamp yet.
     pub fn simulate(&mut self, command: &Command) -> CommandResponse {
         /// A time after every lock delay. It is half the maximum, so that adding a new lock delay cannot overflow.
         const FAR_FUTURE_MS: u64 = u64::MAX / 2;

@@ -81,8 +81,8 @@ pub struct CoreConfig {
     pub addr: SocketAddr,
     /// The generation counter, which must exceed that of every earlier run. See [`NodeId::new`].
     pub bump: u64,
-    /// The current time since the Unix epoch. Members use it to take turns in choosing probe targets; a wrong clock only slows failure
-    /// detection.
+    /// The current time since the Unix epoch.
+    /// Members use it to take turns in choosing probe targets; a wrong clock only slows failure detection.
     pub wall_clock: Duration,
     /// Identifies the pool and datacenter, and must match between sender and receiver. Only the first 255 bytes are used.
     pub label: Str,
@@ -296,8 +296,8 @@ impl Core {
     pub fn members(&self) -> Vec<Member> {
         self.roster.records().map(crate::roster::Record::member).collect()
     }
-    /// Incrementally updates `members`, a list from [`Self::members`] at version `since`. Calls `changed` with each removed and each added
-    /// entry.
+    /// Incrementally updates `members`, a list from [`Self::members`] at version `since`.
+    /// Calls `changed` with each removed and each added entry.
     pub fn refresh_members(&self, members: &mut Vec<Member>, since: u64, changed: impl FnMut(&Member)) {
         self.roster.refresh(members, since, changed);
     }

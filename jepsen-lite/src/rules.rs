@@ -185,8 +185,8 @@ pub fn set(calls: &[Call<Op>]) -> Option<Finding> {
     None
 }
 
-/// Checks that a lock is not acquired for `delay` µs after its holder's session is destroyed. `calls` must belong to one key, and must not
-/// include releases.
+/// Checks that a lock is not acquired for `delay` µs after its holder's session is destroyed.
+/// `calls` must belong to one key, and must not include releases.
 pub fn lock_delay(calls: &[Call<Op>], delay: u64) -> Option<Finding> {
     let acquired = |c: &&Call<Op>| matches!(c.op, Op::Acquire { done: true, .. });
     for destroyed in ok(calls) {

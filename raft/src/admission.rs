@@ -28,8 +28,8 @@ impl Shared {
         self.tasks.spawn("raft-admission", async move {
             owner.stop.race(owner.request_admission(target, committed)).await;
             owner.disk_guard.end_request();
-            // Check now whether this server has caught up, because after a restart its log may be complete and no new entry would trigger
-            // the check.
+            // Check now whether this server has caught up,
+            // because after a restart its log may be complete and no new entry would trigger the check.
             let applied = index(owner.raft.metrics().borrow_watched().last_applied.as_ref());
             owner.complete_with(applied);
         });
@@ -37,8 +37,8 @@ impl Shared {
 
     async fn request_admission(self: &Arc<Self>, target: ServerId, committed: Option<LogId>) {
         let peer = self.server_metrics.borrow_watched().membership_config.get_node(&target).cloned();
-        // A server without a log knows no addresses from the Raft membership. Pass an empty one, and the transport looks it up by server
-        // ID.
+        // A server without a log knows no addresses from the Raft membership.
+        // Pass an empty one, and the transport looks it up by server ID.
         let peer = peer.unwrap_or_else(Peer::default);
         // Allow extra time, because the leader first confirms its quorum and then waits for every other voter.
         let limit = self.confirm_limit * 3;
@@ -48,8 +48,8 @@ impl Shared {
                 tracing::info!(server = %target, until, "the disk was empty at startup; catching up from the other servers");
                 self.disk_guard.admit(until, alone.then_some(target));
             }
-            // The leader runs the first release, which has no admission protocol. Treat this server as admitted, and catch up to the
-            // leader's commit index.
+            // The leader runs the first release, which has no admission protocol.
+            // Treat this server as admitted, and catch up to the leader's commit index.
             Err(TransportError::Unsupported(_)) if committed.is_some() => {
                 self.disk_guard.admit(index(committed.as_ref()), None);
             }
@@ -157,8 +157,8 @@ impl Shared {
         if self.disk_guard.is_complete() {
             return;
         }
-        // Remove the incomplete-log marker before the first write. Otherwise this server could acknowledge an entry and then restart unable
-        // to vote.
+        // Remove the incomplete-log marker before the first write.
+        // Otherwise this server could acknowledge an entry and then restart unable to vote.
         self.log.before_next_write(Box::new(self.disk_guard.unmark()));
         self.disk_guard.complete();
         self.may_lead_again();

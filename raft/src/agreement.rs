@@ -32,8 +32,8 @@ impl Shared {
         request: &Request,
     ) -> Option<Response> {
         let ours = self.cluster.agreed();
-        // Accept equal cluster identities, or none on both sides. If only one side has an identity, the sender must be in our Raft
-        // membership.
+        // Accept equal cluster identities, or none on both sides.
+        // If only one side has an identity, the sender must be in our Raft membership.
         let related = ours == theirs
             || (ours.is_none() || theirs.is_none()) && {
                 let members = self.member_ids();
@@ -142,8 +142,8 @@ impl Shared {
         let members = self.member_ids();
         let call = |request| self.caller.call(id, peer, request, self.confirm_limit);
         let answer = match call(Request::Identify).await {
-            // An earlier release does not support `Identify`, so send `ReadPoint` instead. Its response names the leader, which identifies
-            // the cluster.
+            // An earlier release does not support `Identify`, so send `ReadPoint` instead.
+            // Its response names the leader, which identifies the cluster.
             Err(TransportError::Unsupported(_)) => call(Request::ReadPoint).await,
             answer => answer,
         };

@@ -21,8 +21,8 @@ pub(crate) struct Previous {
     pub overlaps: bool,
 }
 
-/// Adds queued requests to a nonempty batch, up to `max`. It waits for more only if some clients of the previous batch have not sent one
-/// yet.
+/// Adds queued requests to a nonempty batch, up to `max`.
+/// It waits for more only if some clients of the previous batch have not sent one yet.
 pub(crate) async fn fill<T>(
     batch: &mut Vec<T>,
     max: usize,

@@ -115,8 +115,8 @@ impl Shared {
             return None;
         }
         let adds_data = writes::adds_data(command, &self.published.store.load());
-        // The leader requires twice as much free log space as a follower does, because a follower's segment may fill up earlier than its
-        // own.
+        // The leader requires twice as much free log space as a follower does,
+        // because a follower's segment may fill up earlier than its own.
         let has_room = self.log.has_room(bytes, 2);
         // Logins require even more free log space, so that they cannot use up the reserve that deletions need on a full disk.
         let fits = if writes::is_login(command) { self.log.has_room(bytes, 5) } else { has_room };

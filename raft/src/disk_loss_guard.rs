@@ -29,8 +29,8 @@ enum State {
 
 struct Inner {
     state: State,
-    /// The other voter, if the cluster has exactly two. It holds every committed entry, so voting for it is safe even with an incomplete
-    /// log.
+    /// The other voter, if the cluster has exactly two.
+    /// It holds every committed entry, so voting for it is safe even with an incomplete log.
     only_peer: Option<ServerId>,
     requesting: bool,
 }
@@ -90,8 +90,8 @@ impl DiskLossGuard {
         inner.state == State::Complete || inner.only_peer == Some(candidate)
     }
 
-    /// Marks an admission request, or the end of catch-up, as in progress. Returns false if one already is. Otherwise the caller must later
-    /// call [`Self::end_request`].
+    /// Marks an admission request, or the end of catch-up, as in progress.
+    /// Returns false if one already is. Otherwise the caller must later call [`Self::end_request`].
     pub(crate) fn begin_request(&self) -> bool {
         !std::mem::replace(&mut self.inner.lock().requesting, true)
     }

@@ -96,8 +96,8 @@ impl LogClock {
             return own.now();
         }
         let wall = self.wall.unix_ms();
-        // Reset to wall time only if every stored deadline has passed on both clocks. Otherwise an expired lock delay could become active
-        // again.
+        // Reset to wall time only if every stored deadline has passed on both clocks.
+        // Otherwise an expired lock delay could become active again.
         let is_pending = |now: &u64| last_deadline().is_some_and(|deadline| deadline > wall.min(*now));
         let ms = anchor.map(Anchor::now).filter(is_pending).unwrap_or(wall);
         *anchor = Some(Anchor { term, ms, at: Instant::now() });
@@ -107,8 +107,8 @@ impl LogClock {
     /// The timestamp to put on the log entry for `command`. `now` comes from [`Self::lead`].
     pub(crate) fn stamp(&self, command: &Command, now: u64) -> u64 {
         match command {
-            // Expire tokens by the earlier of the two clocks, so that a forward jump of the wall clock does not delete tokens that are
-            // still valid.
+            // Expire tokens by the earlier of the two clocks,
+            // so that a forward jump of the wall clock does not delete tokens that are still valid.
             Command::Acl(acl) if matches!(**acl, AclCommand::TokensExpire { .. }) => {
                 now.min(self.wall.unix_ms())
             }

@@ -79,8 +79,8 @@ impl Opened {
         }
         let disk_guard = DiskLossGuard::load(storage.files.clone(), dir.clone(), pristine || lost.is_some())
             .map_err(io)?;
-        // Record where the log now ends only after `DiskLossGuard` has persisted any loss of entries. Otherwise a crash could hide that
-        // loss.
+        // Record where the log now ends only after `DiskLossGuard` has persisted any loss of entries.
+        // Otherwise a crash could hide that loss.
         segments.mark_end();
         // The identity belongs to the log, so discard it if the log is empty.
         if pristine {

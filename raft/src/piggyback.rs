@@ -9,8 +9,8 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a request that carries only a commit index waits for a request with entries to replace it. It waits only during a burst of
-/// writes.
+/// How long a request that carries only a commit index waits for a request with entries to replace it.
+/// It waits only during a burst of writes.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// Drops commit-only requests that are superseded within [`COMMIT_DELAY`].

@@ -23,8 +23,8 @@ impl RoundTrip {
         }
     }
 
-    /// The heartbeat timeout: twice the longest expected round trip, and at least `least`. It doubles after each timeout, in case latency
-    /// has risen.
+    /// The heartbeat timeout: twice the longest expected round trip, and at least `least`.
+    /// It doubles after each timeout, in case latency has risen.
     fn patience(self, least: Duration) -> Duration {
         ((self.mean + self.deviation * 4) * 2).max(least) * 2_u32.pow(self.missed.min(8))
     }
@@ -66,8 +66,8 @@ impl RoundTrips {
         self.known.lock().get(&member).map_or(Duration::ZERO, |known| known.mean)
     }
 
-    /// The heartbeat timeout for `member`. It is at least one heartbeat interval, and at most the leader lease, after which a response is
-    /// useless.
+    /// The heartbeat timeout for `member`.
+    /// It is at least one heartbeat interval, and at most the leader lease, after which a response is useless.
     pub fn patience(&self, member: ServerId) -> Duration {
         let known = self.known.lock().get(&member).copied();
         let longest = self.timing.election_max;

@@ -1,5 +1,5 @@
-//! Checks that this host meets the agent's requirements. Failures are only warnings, because `validate` may run on another host or as
-//! another user.
+//! Checks that this host meets the agent's requirements.
+//! Failures are only warnings, because `validate` may run on another host or as another user.
 //!
 //! The checks write, lock, bind and send nothing, because an agent with the same configuration may be running.
 

@@ -253,8 +253,8 @@ impl Application {
     }
 
     async fn read_stale(&self, agent: &Agent) {
-        // Add the longest host pause to the staleness bound, because a resumed server mistakes the heartbeats queued meanwhile for recent
-        // ones.
+        // Add the longest host pause to the staleness bound,
+        // because a resumed server mistakes the heartbeats queued meanwhile for recent ones.
         let paused = if self.world.shape.has(Kind::Pause) { PAUSE_MAX } else { Duration::ZERO };
         let is_old = |(_, at): &&(String, Instant)| at.elapsed() >= STALE_BOUND + paused;
         let Some((key, at)) = self.written.iter().rfind(is_old) else { return };
@@ -435,8 +435,8 @@ impl Application {
         }
     }
 
-    /// Checks that the most recently issued leaf certificate verifies against this agent's CA roots. Application 0 also rotates the CA
-    /// once.
+    /// Checks that the most recently issued leaf certificate verifies against this agent's CA roots.
+    /// Application 0 also rotates the CA once.
     async fn use_certificates(&mut self, agent: &Agent) {
         let (token, journal) = (self.world.token(), &self.world.journal);
         if self.number == 0 && !self.has_rotated && self.world.since.elapsed().as_secs() > 10 {

@@ -69,8 +69,8 @@ impl Edit<'_> {
     }
 
     fn import_node(&mut self, nodes: &Scope, key: &Str, given: &Node) {
-        // If the peer renamed this node, the row under the old name still holds the node's ID. Clear that first, because IDs must be
-        // unique.
+        // If the peer renamed this node, the row under the old name still holds the node's ID.
+        // Clear that first, because IDs must be unique.
         let holder = self.catalog.nodes.get(nodes).and_then(|table| table.by_id.get(&fold(&given.id)));
         if let Some(row) = holder.filter(|holder| *holder != key).and_then(|holder| self.row(nodes, holder)) {
             let without_id = Node { id: Str::default(), ..Node::clone(&row.node) };

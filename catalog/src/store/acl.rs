@@ -84,8 +84,8 @@ impl AclTable {
                 .map_or(self.index(&AclTopic::Policies).max(self.index(&AclTopic::Roles)), |i| i.modify);
         }
         let AclTopic::Token(accessor) = topic else { return self.state.changed[topic.place()] };
-        // If several accessor IDs differ only in case, a lookup may switch between their tokens, so use the table's index instead of the
-        // token's.
+        // If several accessor IDs differ only in case, a lookup may switch between their tokens,
+        // so use the table's index instead of the token's.
         let only = self.tokens.get(accessor).filter(|_| self.capitalized.get(accessor).is_none());
         only.map_or(self.state.changed[0], |t| t.index.modify)
     }

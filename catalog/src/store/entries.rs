@@ -98,8 +98,8 @@ impl EntryTable {
             .take_while(move |(key, _)| kind.is_none_or(|k| k == key.kind))
             .map(|(_, entry)| entry)
     }
-    /// Returns the case-folded names of the terminating gateways linked to `service`. `from` is this table's tenancy, and `owner` the
-    /// service's.
+    /// Returns the case-folded names of the terminating gateways linked to `service`.
+    /// `from` is this table's tenancy, and `owner` the service's.
     pub fn gateways_linking(&self, from: &Tenancy, owner: &Tenancy, service: &Str) -> Vec<Str> {
         let links = self.links.to(service).filter(|link| link.from.kind == EntryKind::TerminatingGateway);
         links

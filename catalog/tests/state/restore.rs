@@ -78,8 +78,8 @@ fn restoring_from_an_older_or_longer_log_never_lowers_an_index() {
         let before = value(&w, "k").1;
         assert_eq!(commit(&mut w, "r2", again.len()), CommandResponse::Ok);
         assert!(value(&w, "k").1 > before);
-        // Check that tombstones are still reaped. Reaping takes a log index, but after this restore the rows' indexes are higher than the
-        // log's.
+        // Check that tombstones are still reaped.
+        // Reaping takes a log index, but after this restore the rows' indexes are higher than the log's.
         w.kv(KvOp::Delete { key: "k".into() });
         let up_to = w.index;
         w.apply(Command::ReapTombstones { up_to });

@@ -195,8 +195,8 @@ impl Consul {
         if is_usable(&session) {
             return Ok(session);
         }
-        // Proceed without the login lock after a timeout. Its holder may be a future that is no longer polled, which would block all
-        // requests forever.
+        // Proceed without the login lock after a timeout.
+        // Its holder may be a future that is no longer polled, which would block all requests forever.
         let _one_at_a_time = tokio::time::timeout(TIMEOUT, self.logging_in.lock()).await.ok();
         let session = self.session.lock().clone();
         if is_usable(&session) {

@@ -51,12 +51,12 @@ async fn serve(context: &Context) -> Result<()> {
         tracing::info!("serving the Gateway API");
     }
     let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION)?;
-    // Run the blocking queries concurrently with reconciliation. A query that is not polled could hold the client's login lock and block
-    // every other request.
+    // Run the blocking queries concurrently with reconciliation.
+    // A query that is not polled could hold the client's login lock and block every other request.
     let entries_changed = Notify::new();
     tokio::select! {
-        // Routes, certificates and service protocols need no watches of their own, because changing them also advances the index of the
-        // `api-gateway` query.
+        // Routes, certificates and service protocols need no watches of their own,
+        // because changing them also advances the index of the `api-gateway` query.
         never = watch_entries(context, "api-gateway", &entries_changed), if is_active => match never {},
         never = watch_entries(context, "service-router", &entries_changed), if is_active && mesh_routes.enabled => match never {},
         outcome = reconcile_changes(context, &cluster, &entries_changed) => outcome,

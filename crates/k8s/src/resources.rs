@@ -124,8 +124,8 @@ impl Controller<'_> {
                 resync = Instant::now() + if self.mark_all().await { RESYNC } else { PACE.pause_max };
             }
             let (mut due, touched) = self.cache.take_due();
-            // Ignore status-only changes in a scope that awaits a retry. A failure updates the status, and that event must not bypass the
-            // backoff.
+            // Ignore status-only changes in a scope that awaits a retry.
+            // A failure updates the status, and that event must not bypass the backoff.
             due.extend(touched.into_iter().filter(|scope| !retries.contains_key(scope)));
             due.extend(
                 retries.iter().filter(|(_, (at, _))| *at <= Instant::now()).map(|(scope, _)| scope.clone()),

@@ -24,8 +24,8 @@ use tokio::time::Instant;
 use types::SecretToken;
 
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long to retry while Kubernetes is unavailable. After a control plane node is lost, requests still go to it until its endpoint
-/// expires.
+/// How long to retry while Kubernetes is unavailable.
+/// After a control plane node is lost, requests still go to it until its endpoint expires.
 const OUTAGE: Duration = Duration::from_secs(120);
 
 /// The flags of `setup`.

@@ -46,8 +46,8 @@ pub(super) fn log_entry(input: &[u8]) {
     assert_reloads(&store);
 }
 
-/// Generates a value from `choices`, one byte per decision. It uses few names and small numbers, so that commands often touch the same
-/// rows.
+/// Generates a value from `choices`, one byte per decision.
+/// It uses few names and small numbers, so that commands often touch the same rows.
 fn generate<T: DeserializeOwned>(variants: &[&str], choices: &[u8]) -> Option<T> {
     const WORDS: &[&str] = &[
         "",

@@ -19,8 +19,8 @@ use types::member::{ClusterId, MemberStatus};
 
 /// Minimum debounce delay before the member snapshot is written.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
-/// Extra delay, per pool member, before the member list is saved. A long list is costly to write, and a stale one still serves for
-/// rejoining.
+/// Extra delay, per pool member, before the member list is saved.
+/// A long list is costly to write, and a stale one still serves for rejoining.
 const SNAPSHOT_AFTER_EACH: Duration = Duration::from_millis(50);
 const SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(60);
 

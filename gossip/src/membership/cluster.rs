@@ -4,8 +4,8 @@
 //! merges nothing. UDP packets carry no cluster ID, so a foreign member learned from one is excluded once its tags arrive.
 //!
 //! A member without a Raft log may switch clusters, so that clients survive the replacement of all servers. This requires that its cluster
-//! has no live server, and one of three triggers: an explicit join, a live member that switches, or a former server that returns in the
-//! other cluster.
+//! has no live server, and one of three triggers: an explicit join,
+//! a live member that switches, or a former server that returns in the other cluster.
 
 use super::{Core, Leave, Output};
 use crate::{

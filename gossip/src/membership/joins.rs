@@ -2,8 +2,8 @@
 //!
 //! Gossiping each join separately would keep every member sending for as long as members arrive. Instead, the member that accepted the
 //! joins (the *contact*) announces them in batches. Each other member fetches the joiners' tags, and relays the batch once: to the next
-//! member in address order, and to random members. If a batch is too large for UDP, the contact spreads an *invitation* to a push/pull
-//! instead.
+//! member in address order, and to random members.
+//! If a batch is too large for UDP, the contact spreads an *invitation* to a push/pull instead.
 //!
 //! Earlier releases take part, because a batch is an ordinary gossip message and an invitation is an empty `Feed`.
 
@@ -243,8 +243,8 @@ impl Core {
         }
     }
 
-    /// Records that a push/pull with `peer` discovered `added` members. If `peer` had sent an invitation and `added` is large, passes it
-    /// on.
+    /// Records that a push/pull with `peer` discovered `added` members.
+    /// If `peer` had sent an invitation and `added` is large, passes it on.
     pub(super) fn exchanged(&mut self, now: Duration, peer: NodeId, added: usize) {
         if self.joins.inviter.take_if(|inviter| *inviter == peer).is_some() && added >= INVITATION_ADDED_MIN {
             self.invite(now);

@@ -241,8 +241,8 @@ impl Core {
 
     /// Records that the host of `id` refused the TCP connection for [`Output::Ping`], so the process is probably dead rather than slow.
     ///
-    /// A firewall may also refuse connections, so the indirect probes still get a moment to succeed, and the member can refute the
-    /// suspicion.
+    /// A firewall may also refuse connections,
+    /// so the indirect probes still get a moment to succeed, and the member can refute the suspicion.
     pub fn ping_refused(&mut self, now: Duration, id: NodeId, number: u8) {
         if self.is_probing(id, number) {
             self.probe.refused = true;

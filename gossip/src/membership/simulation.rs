@@ -27,8 +27,8 @@ impl SharedRecords {
 }
 
 impl Core {
-    /// Saves memory in a simulation: stores member records in the shared `records`, and emits no [`crate::MemberEvent::Join`]. Network
-    /// traffic is unaffected.
+    /// Saves memory in a simulation: stores member records in the shared `records`, and emits no [`crate::MemberEvent::Join`].
+    /// Network traffic is unaffected.
     pub fn share_records(&mut self, records: SharedRecords) {
         self.shared_records = Some(records);
         self.roster.hides_joins = true;

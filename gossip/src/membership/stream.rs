@@ -204,8 +204,8 @@ impl Core {
     /// Returns a rejection if the peer's state must not be merged, or not yet.
     fn reject_state(&mut self, now: Duration, entries: &[SyncEntry<'_>], join: bool) -> Option<Vec<u8>> {
         let peer = Meta::decode(entries.first()?.record).ok()?;
-        // Reject an unknown peer that is trying to reconnect to another agent that used to have our address. Merging would join two
-        // unrelated pools.
+        // Reject an unknown peer that is trying to reconnect to another agent that used to have our address.
+        // Merging would join two unrelated pools.
         let own = self.id();
         let seeks_another = entries.iter().any(|e| e.id.key() == own.key() && !e.id.same_member(&own));
         let shares_cluster = self.claim.is_some() && self.cluster() == peer.claim.map(|claim| claim.cluster);
@@ -335,8 +335,8 @@ impl Core {
             let same = known == Some(e.id);
             match e.state {
                 SyncState::Alive if same && active && e.incarnation <= here => {}
-                // We consider this member dead, but the peer does not. Tell the member itself, so that it rejoins with a new identity if it
-                // is alive.
+                // We consider this member dead, but the peer does not.
+                // Tell the member itself, so that it rejoins with a new identity if it is alive.
                 SyncState::Alive | SyncState::Suspect if same && !active => dead.push(e.id),
                 SyncState::Alive => updates.push(Member::new(e.id, e.incarnation, State::Alive)),
                 SyncState::Suspect => updates.push(Member::new(e.id, e.incarnation, State::Suspect)),

@@ -44,8 +44,8 @@ impl Core {
         }
         if let Some((old, was_active, _)) = known.filter(|(old, ..)| *old != id) {
             self.forget_run(&old);
-            // Skip the rename if a failed member is rejoining, because it would emit a second failure event. The call to `up` below handles
-            // that case.
+            // Skip the rename if a failed member is rejoining, because it would emit a second failure event.
+            // The call to `up` below handles that case.
             if was_active || state == State::Down {
                 self.roster.renamed(id, now);
             }
@@ -206,8 +206,8 @@ impl Core {
         }
     }
 
-    /// Raises this member's generation counter above any that the pool knows for our address. That is needed after a clock rollback or data
-    /// loss.
+    /// Raises this member's generation counter above any that the pool knows for our address.
+    /// That is needed after a clock rollback or data loss.
     pub(super) fn supersede_reported_identity(&mut self, now: Duration) {
         let own = self.id();
         if self.reported_bump > own.bump()

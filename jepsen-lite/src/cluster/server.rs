@@ -122,8 +122,8 @@ impl Server {
         }
     }
 
-    /// Sets the agent's soft file descriptor limit, and returns the previous limit. Returns `None` if the run identified by `epoch` has
-    /// ended.
+    /// Sets the agent's soft file descriptor limit, and returns the previous limit.
+    /// Returns `None` if the run identified by `epoch` has ended.
     pub fn limit_descriptors(&self, epoch: u32, limit: u64) -> Option<u64> {
         let process = self.process.lock();
         let pid = process.as_ref().filter(|_| self.epoch() == Some(epoch))?.pid;

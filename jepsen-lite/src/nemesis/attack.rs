@@ -30,8 +30,8 @@ pub struct Attack<'a> {
     stalled: Mutex<Option<String>>,
 }
 
-/// Returns the pause between faults. It grows with the number of nemeses, so that only one or two faults are active on average and clients
-/// still make progress.
+/// Returns the pause between faults.
+/// It grows with the number of nemeses, so that only one or two faults are active on average and clients still make progress.
 fn rest_ms(nemeses: usize) -> Range<u64> {
     REST_MS.start..REST_MS.end + nemeses.saturating_sub(2) as u64 * FAULT_MS.start.midpoint(FAULT_MS.end)
 }
@@ -91,8 +91,8 @@ impl<'a> Attack<'a> {
 
     /// Runs the nemesis's liveness check, if any, and returns a success message.
     ///
-    /// Call it before the workload starts. The check makes a follower catch up from the Raft log, which the workload would cause to be
-    /// compacted.
+    /// Call it before the workload starts.
+    /// The check makes a follower catch up from the Raft log, which the workload would cause to be compacted.
     ///
     /// # Errors
     /// The check cannot be set up.

@@ -274,8 +274,8 @@ impl<'a> Injector<'a> {
         let victim = self.leader_or_any();
         let server = &self.cluster.servers[victim];
         let (epoch, open) = (serving(server)?, server.usage().ok()?.descriptors);
-        // `RLIMIT_NOFILE` bounds the highest descriptor number, so with a limit of 3 nothing can be opened even after a descriptor is
-        // closed.
+        // `RLIMIT_NOFILE` bounds the highest descriptor number,
+        // so with a limit of 3 nothing can be opened even after a descriptor is closed.
         let limit = if self.round % 4 < 2 { 3 } else { open + 2 };
         self.limited = Some((victim, epoch, server.limit_descriptors(epoch, limit)?));
         Some(format!("limit of {limit} descriptors for {}, which has {open} open", server.name))
@@ -302,8 +302,8 @@ impl<'a> Injector<'a> {
         if let Some(what) = wrong {
             self.processes.report(format!("{} was asked to leave and {what}", server.name));
         }
-        // Wipe the server's data only if it has left the Raft configuration. If another fault prevented that, the quorum may still need the
-        // data.
+        // Wipe the server's data only if it has left the Raft configuration.
+        // If another fault prevented that, the quorum may still need the data.
         let empty = self.round % 2 == 1 && self.is_removed(victim);
         if empty {
             server.wipe()?;

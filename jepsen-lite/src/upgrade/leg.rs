@@ -276,8 +276,8 @@ pub(super) fn stop(agent: &Server) -> Result<()> {
     Ok(())
 }
 
-/// Returns the log lines that would alert an operator. It ignores openraft's errors about requests to a stopping server, which are
-/// expected.
+/// Returns the log lines that would alert an operator.
+/// It ignores openraft's errors about requests to a stopping server, which are expected.
 fn alarming(agent: &Server) -> Vec<String> {
     let log = agent.log();
     let ends = ["[ERROR] openraft::raft::raft_inner:", "[ERROR] openraft::core::heartbeat::worker:"];

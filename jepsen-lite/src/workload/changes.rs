@@ -1,7 +1,7 @@
 //! Tests change queries. Each client builds a replica of a KV prefix or a service from the changes that different servers report.
 //!
-//! A replica at index `R` must equal any later full listing whose index is at most `R`. Both are recorded under the same index, so that
-//! [`rules::contents`] compares them.
+//! A replica at index `R` must equal any later full listing whose index is at most `R`.
+//! Both are recorded under the same index, so that [`rules::contents`] compares them.
 
 use super::{Checked, Worker, Workload, interface::check_rules, worker};
 use crate::{

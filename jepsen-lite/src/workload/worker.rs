@@ -74,8 +74,8 @@ pub struct Worker<'a> {
     /// The random number generator.
     pub rng: SmallRng,
     client: Client,
-    /// During the final reads, a callback that returns whether their time is up. Before then a failed request is retried once; afterwards
-    /// none is sent.
+    /// During the final reads, a callback that returns whether their time is up.
+    /// Before then a failed request is retried once; afterwards none is sent.
     pub over: Option<&'a dyn Fn() -> bool>,
     /// The client's history.
     pub calls: Vec<Call<Op>>,

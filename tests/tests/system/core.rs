@@ -36,8 +36,8 @@ fn lives(node: &Node, id: &str) -> Option<bool> {
     Some(!node.get(&format!("/v1/session/info/{id}?consistent"))?.as_array()?.is_empty())
 }
 
-/// A session expires at twice its TTL after the last renewal, or when its node fails, and never earlier. Its lock is then free once the
-/// lock-delay has passed.
+/// A session expires at twice its TTL after the last renewal, or when its node fails, and never earlier.
+/// Its lock is then free once the lock-delay has passed.
 #[test]
 fn sessions_end_in_time_and_with_their_node() -> Result<()> {
     let mut cluster = cluster(3, 1)?;

@@ -65,8 +65,8 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
             && zone["FailureTolerance"] == 1
             && state["FailureTolerance"] == 1
             && state["OptimisticFailureTolerance"] == 2;
-        // Either server of the zone may be the voter, because the standby replaces the first one if that stalls long enough to be marked
-        // failed.
+        // Either server of the zone may be the voter,
+        // because the standby replaces the first one if that stalls long enough to be marked failed.
         let mut orders = [["server3", "client1"], ["client1", "server3"]].into_iter();
         orders.find(|[_, standby]| ready && is(&parts.get(*standby).cloned(), "non-voter", "zone-standby"))
     };

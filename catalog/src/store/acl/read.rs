@@ -16,8 +16,8 @@ use types::{
 const REPLICA_PAGE_BYTES: usize = 1 << 20;
 
 impl AclTable {
-    /// Answers [`types::query::Query::Acl`]. Queries about the caller's own token return an empty result here, because the caller is
-    /// unknown.
+    /// Answers [`types::query::Query::Acl`].
+    /// Queries about the caller's own token return an empty result here, because the caller is unknown.
     pub fn read(&self, query: &AclQuery) -> (QueryResult, u64) {
         let answer = match query {
             AclQuery::Own | AclQuery::Resolve => AclAnswer::Resolved(None),

@@ -219,8 +219,8 @@ impl<'a> GraphChecker<'a> {
                 self.check_services(services.collect())
             }
             EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver => {
-                // Revalidate only the discovery chains that reach this service. Services that the entry used to point to are unaffected by
-                // the change.
+                // Revalidate only the discovery chains that reach this service.
+                // Services that the entry used to point to are unaffected by the change.
                 self.check_services(self.affected(own()))
             }
             EntryKind::ServiceIntentions => {

@@ -14,8 +14,8 @@ use types::{
 impl Scoped<EntryTable> {
     /// Returns the intentions for `owner`'s services, including `*/*`, that match `about` and `names`.
     ///
-    /// Except in a listing, a sameness group source is replaced by its members. A proxy or an older agent would otherwise mistake it for a
-    /// local service.
+    /// Except in a listing, a sameness group source is replaced by its members.
+    /// A proxy or an older agent would otherwise mistake it for a local service.
     pub fn read_intentions(
         &self,
         owner: &Tenancy,
@@ -71,8 +71,8 @@ impl Scoped<EntryTable> {
         let all = || body.sources.iter().chain(&body.dry_run_sources);
         let (mut sources, mut dry_run_sources) = if all().any(|s| !s.sameness_group.is_empty()) {
             let view = View::new(self, &entry.tenancy);
-            // Expand the dry-run sources together with the enforced sources, because an enforced source overrides a member of a dry-run
-            // group.
+            // Expand the dry-run sources together with the enforced sources,
+            // because an enforced source overrides a member of a dry-run group.
             let dry_run = match body.dry_run_sources.is_empty() {
                 true => Vec::new(),
                 false => expand_sources(&view, &with_dry_run(body, &entry.tenancy)),

@@ -1,6 +1,6 @@
 //! Lets hyper accept requests that it would reject under any configuration. Examples are unescaped quotes in a query, a target of 70,000
-//! bytes, folded headers, 150 headers, and more than 16 KiB of chunk extensions. hyper still parses each request, and decides where it
-//! ends.
+//! bytes, folded headers, 150 headers,
+//! and more than 16 KiB of chunk extensions. hyper still parses each request, and decides where it ends.
 //!
 //! [`Heads`] wraps the connection that hyper reads. Most request heads pass through unchanged. From the others it removes the parts that
 //! hyper would reject, and [`Line`] holds those parts until hyper yields the request.

@@ -1,5 +1,5 @@
-//! The legacy regex dialect, which is that of Rust's `regex` crate. Releases at format versions 1 and 2 used it for filters and query
-//! templates.
+//! The legacy regex dialect, which is that of Rust's `regex` crate.
+//! Releases at format versions 1 and 2 used it for filters and query templates.
 //!
 //! Expressions stored by those releases must keep working, and their Raft log entries must be accepted or rejected exactly as before.
 

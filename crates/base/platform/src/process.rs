@@ -19,8 +19,8 @@ use tokio::process::Command;
 /// Options for spawning a child process as a [`Group`].
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Options {
-    /// Whether the child may read from our terminal. On Unix, such a child must share our process group, so its descendants cannot be
-    /// signalled.
+    /// Whether the child may read from our terminal.
+    /// On Unix, such a child must share our process group, so its descendants cannot be signalled.
     pub reads_terminal: bool,
     /// The child must not outlive this process, even if this process is killed.
     pub is_guarded: bool,

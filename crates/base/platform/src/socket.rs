@@ -27,8 +27,8 @@ pub fn prepare_listener(socket: &Socket) -> io::Result<()> {
     }
 }
 
-/// Prepares a UDP socket for binding. With `shared`, several sockets may bind the same port if the system [balances](BALANCES_UDP)
-/// datagrams among them.
+/// Prepares a UDP socket for binding.
+/// With `shared`, several sockets may bind the same port if the system [balances](BALANCES_UDP) datagrams among them.
 pub fn prepare_datagram(socket: &Socket, shared: bool) -> io::Result<()> {
     if shared && BALANCES_UDP {
         #[cfg(unix)]

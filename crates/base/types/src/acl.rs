@@ -251,8 +251,8 @@ pub enum AclCommand {
         accessor: Str,
         /// Secret ID of the token.
         secret: SecretToken,
-        /// Agent tokens to create together with the first management token. They are ignored afterwards, so that a deleted one stays
-        /// deleted.
+        /// Agent tokens to create together with the first management token.
+        /// They are ignored afterwards, so that a deleted one stays deleted.
         nodes: Vec<NodeToken>,
     },
     /// Sets the secret that authenticates requests between this datacenter's servers. Each new leader rotates it.

@@ -274,8 +274,8 @@ impl ConfigEntry {
         };
         names.into_iter().filter(|name| !name.is_empty())
     }
-    /// Whether the entry sets rate limits, locality priority or a failover policy. Earlier releases decode these fields but reject their
-    /// use.
+    /// Whether the entry sets rate limits, locality priority or a failover policy.
+    /// Earlier releases decode these fields but reject their use.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only these kinds have such fields")]
     fn uses_traffic_policy(&self) -> bool {
         let by_locality = |p: &Option<PrioritizeByLocality>| p.as_ref().is_some_and(|p| !p.mode.is_empty());

@@ -365,8 +365,8 @@ pub enum PeeringOp {
     },
     /// Returns `Streams`, with one row for each peering of the partition.
     Streams,
-    /// A dialer's `ExchangeSecret` call that a follower forwards to the leader. Returns `Token` with the stream secret. The request's
-    /// `partition` is ignored.
+    /// A dialer's `ExchangeSecret` call that a follower forwards to the leader.
+    /// Returns `Token` with the stream secret. The request's `partition` is ignored.
     Exchange {
         /// The peering's ID in the accepting cluster.
         id: Str,

@@ -1,8 +1,8 @@
 //! Finds agents through the APIs of Kubernetes and cloud providers, or by running a command.
 //!
 //! [`Targets`] splits a join list into addresses and queries, which `config::auto_join` parses. A [`Source`] runs one query and keeps the
-//! result. A [`Host`] supplies the environment and HTTP clients. Credentials are resolved anew for each lookup. Queries are redacted in
-//! logs.
+//! result. A [`Host`] supplies the environment and HTTP clients.
+//! Credentials are resolved anew for each lookup. Queries are redacted in logs.
 
 mod aws;
 mod azure;

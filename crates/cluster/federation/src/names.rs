@@ -1,8 +1,8 @@
 //! Synthetic server addresses.
 //!
 //! Datacenters federated through gateways may have overlapping private networks, so a remote server's real address is not unique. Gossip
-//! and the connection pool need unique addresses. Each server therefore gets one derived from its name, in an unrouted unique local prefix
-//! (RFC 4193).
+//! and the connection pool need unique addresses.
+//! Each server therefore gets one derived from its name, in an unrouted unique local prefix (RFC 4193).
 
 use crate::dial::Target;
 use arc_swap::ArcSwap;

@@ -154,8 +154,8 @@ impl Replicator {
     /// Waits for changes to the KV prefix in the primary datacenter and applies them locally. Returns the primary's index.
     async fn sync(&mut self) -> Result<u64, RequestError> {
         if self.query.since == 0 {
-            // Read the replica's revision before querying the primary. It is the write's fencing token, so a stale listing cannot replace a
-            // newer one.
+            // Read the replica's revision before querying the primary.
+            // It is the write's fencing token, so a stale listing cannot replace a newer one.
             self.row.revision = self.stored_revision().await?;
         }
         let datacenter = Some(self.settings.primary.clone());

@@ -99,8 +99,8 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     let (set_last, set): (Vec<_>, Vec<_>) =
         set.into_iter().partition(|e| stands_in(&(e.tenancy.clone(), e.key())));
     let (delete_last, delete) = delete.into_iter().partition(stands_in);
-    // Put `control-plane-request-limit` entries in separate commands, so that their rejection during an upgrade does not block other
-    // entries.
+    // Put `control-plane-request-limit` entries in separate commands,
+    // so that their rejection during an upgrade does not block other entries.
     let (limits, set): (_, Vec<_>) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
     let (gateways, set) = set.into_iter().partition(|e| e.enforcing_format().is_some());
     let command = |set, delete| Command::ReplicateConfigEntries { set, delete };

@@ -93,8 +93,8 @@ pub(crate) struct TenancyReplicator {
     submit: Arc<dyn Writer>,
     primary: DatacenterName,
     token: SecretToken,
-    /// Whether the last round asked to delete a partition or namespace. The deletion completes only once that partition or namespace is
-    /// empty.
+    /// Whether the last round asked to delete a partition or namespace.
+    /// The deletion completes only once that partition or namespace is empty.
     ///
     /// The mutex also serializes rounds, so that a stale response cannot undo a newer one.
     removing: Mutex<bool>,
@@ -137,8 +137,8 @@ impl TenancyReplicator {
         local.is_none_or(|local| !tenancies.iter().all(|tenancy| local.has(tenancy)))
     }
 
-    /// Like `sync`, but only logs errors, so that they cannot hold up other replication such as a token revocation. The regular replication
-    /// round reports them.
+    /// Like `sync`, but only logs errors, so that they cannot hold up other replication such as a token revocation.
+    /// The regular replication round reports them.
     async fn try_sync(&self) {
         if let Err(error) = self.sync().await {
             tracing::debug!(%error, "failed to replicate partitions and namespaces along with their contents");

@@ -195,8 +195,8 @@ pub(crate) struct Votes {
     pub target: Version,
 }
 
-/// Chooses which servers should vote: all except read replicas, or one per redundancy zone. During an upgrade, it chooses servers of a
-/// single version.
+/// Chooses which servers should vote: all except read replicas, or one per redundancy zone.
+/// During an upgrade, it chooses servers of a single version.
 pub(crate) fn votes(
     view: &MembershipView<'_>,
     gossip: &BTreeMap<ServerId, GossipServer>,

@@ -18,8 +18,8 @@ pub struct LeaderConfig {
     pub autopilot_interval: Duration,
     /// Age at which tombstones are removed.
     pub tombstone_ttl: Duration,
-    /// The initial number of servers: `bootstrap_expect`, or 1 with `bootstrap`. Up to this many servers become voters without waiting for
-    /// the stabilization time.
+    /// The initial number of servers: `bootstrap_expect`, or 1 with `bootstrap`.
+    /// Up to this many servers become voters without waiting for the stabilization time.
     pub bootstrap_expect: u32,
     /// Autopilot's settings, stored if the cluster has none yet.
     pub autopilot: AutopilotConfig,

@@ -14,8 +14,8 @@ type Name = (Tenancy, Str);
 pub(crate) struct Orphans(BTreeMap<Name, Duration>);
 
 impl Orphans {
-    /// Records the nodes that had no gossip member at `now`, and returns those that have had none for `grace`. Returns nothing unless
-    /// `members_complete` is set.
+    /// Records the nodes that had no gossip member at `now`, and returns those that have had none for `grace`.
+    /// Returns nothing unless `members_complete` is set.
     pub(crate) fn expired(
         &mut self,
         found: BTreeSet<Name>,

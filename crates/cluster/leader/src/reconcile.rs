@@ -104,8 +104,8 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
         ops.push(TxnOp::Node { verb: RowVerb::Set, node: Box::new(node) });
     }
     if member.server().is_none() {
-        // Remove a former server's `consul` service. It is recognized by its `raft_version` metadata, so a user's service with that ID is
-        // kept.
+        // Remove a former server's `consul` service.
+        // It is recognized by its `raft_version` metadata, so a user's service with that ID is kept.
         let is_server_service = |s: &NodeService| {
             s.id.as_str() == SERVER_SERVICE
                 && s.meta.as_ref().is_some_and(|meta| meta.contains_key("raft_version"))

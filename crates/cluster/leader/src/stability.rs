@@ -92,8 +92,8 @@ impl Stability {
             voters.len() > TOLERANT && voters.len().is_multiple_of(2) && waiting.count() == 1;
         for (&id, seen) in gossip {
             match (seen.status, view.servers.iter().find(|server| server.id == id)) {
-                // Assume that a departed server was a voter, which a new leader cannot know. Its return then causes no other voter to be
-                // demoted.
+                // Assume that a departed server was a voter, which a new leader cannot know.
+                // Its return then causes no other voter to be demoted.
                 (MemberStatus::Left, _) | (MemberStatus::Failed, None) => {
                     self.fills_vacancy.entry(id).or_insert(true);
                 }
@@ -139,8 +139,8 @@ impl Stability {
         self.absent_since.get(&id).map(|since| Duration::from_millis(now_ms.saturating_sub(*since)))
     }
 
-    /// Returns how long the server has been continuously healthy (or unhealthy, if `healthy` is false). Zero if the last pass did not see
-    /// it so.
+    /// Returns how long the server has been continuously healthy (or unhealthy, if `healthy` is false).
+    /// Zero if the last pass did not see it so.
     pub(crate) fn unchanged_for(&self, id: ServerId, healthy: bool, now_ms: u64) -> Duration {
         let same = self.health_records.get(&id).filter(|s| s.healthy == healthy);
         same.map_or(Duration::ZERO, |s| Duration::from_millis(now_ms.saturating_sub(s.since)))

@@ -35,8 +35,8 @@ struct ServerState {
 }
 
 impl ServerState {
-    /// Whether this server is too old to apply writes in `format`, and so blocks them. A server that has stopped applying the log is
-    /// ignored.
+    /// Whether this server is too old to apply writes in `format`, and so blocks them.
+    /// A server that has stopped applying the log is ignored.
     fn holds_back(&self, format: u8) -> bool {
         self.format < format && !self.stopped
     }

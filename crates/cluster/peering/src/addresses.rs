@@ -43,8 +43,8 @@ pub fn topics(store: &Store) -> Vec<Topic> {
     topics
 }
 
-/// Returns the addresses at which peers dial this cluster: the mesh gateways' WAN addresses with `PeerThroughMeshGateways`, otherwise
-/// `servers`.
+/// Returns the addresses at which peers dial this cluster:
+/// the mesh gateways' WAN addresses with `PeerThroughMeshGateways`, otherwise `servers`.
 ///
 /// Unhealthy gateways are included, because a disconnected peer would not learn that they have recovered.
 pub fn advertised(store: &Store, servers: &[Str]) -> Vec<Str> {

@@ -1,8 +1,8 @@
 //! Decides what to send to a peer.
 //!
 //! [`Exporter::refresh`] compares state store indexes to find the resources that may have changed. [`Exporter::next_batch`] encodes them
-//! from the same version of the state. The exporter keeps a digest of each sent resource, and does not resend a resource whose encoding is
-//! unchanged.
+//! from the same version of the state.
+//! The exporter keeps a digest of each sent resource, and does not resend a resource whose encoding is unchanged.
 
 use crate::{
     addresses,
@@ -305,8 +305,8 @@ impl Exporter {
         let gateway =
             Identity::MeshGateway { partition: tenancy.partition().into(), datacenter: datacenter.into() };
         let mut ids = vec![own.clone(), SpiffeId { who: gateway, ..own }];
-        // For TCP, also allow the SPIFFE IDs of the discovery chain's targets. The mesh gateway passes TLS through, so the peer sees their
-        // certificates.
+        // For TCP, also allow the SPIFFE IDs of the discovery chain's targets.
+        // The mesh gateway passes TLS through, so the peer sees their certificates.
         if !service_config::is_http(&chain.protocol) {
             let targets = chain.nodes.values().filter_map(|node| match node {
                 chain::Node::Resolver(resolver) => chain.targets.get(&resolver.target),

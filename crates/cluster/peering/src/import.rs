@@ -289,8 +289,8 @@ impl Importer {
             return Err(Refusal::Invalid(format!("the peer's trust domain is {expected}, not {claimed}")));
         }
         match store.trust_bundle(&self.peering.id) {
-            // The trust domain changed, so another cluster took over the peering. Remove the sidecars, which have the old cluster's SPIFFE
-            // IDs.
+            // The trust domain changed, so another cluster took over the peering.
+            // Remove the sidecars, which have the old cluster's SPIFFE IDs.
             Some(stored) if stored.trust_domain != bundle.trust_domain => {
                 self.remove_services(store, batch, |key| key.destination().is_some());
             }

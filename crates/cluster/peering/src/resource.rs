@@ -40,8 +40,8 @@ fn worse(so_far: Option<&'static str>, next: &str) -> Option<&'static str> {
 
 /// Returns the worst status of an instance's checks, if it has any.
 ///
-/// Unlike Consul, this exports maintenance as `critical`. An importing Consul would keep an instance with the status `maintenance` in its
-/// DNS answers.
+/// Unlike Consul, this exports maintenance as `critical`.
+/// An importing Consul would keep an instance with the status `maintenance` in its DNS answers.
 pub(crate) fn worst_status(row: &CheckServiceNode) -> Option<&'static str> {
     row.checks.iter().fold(None, |so_far, check| worse(so_far, &check.status))
 }

@@ -1,8 +1,8 @@
 //! Reads and writes protobuf fields without intermediate structs.
 //!
 //! Peering resources avoid generated structs for two reasons. First, decoding a repeated field can allocate a hundred times the input's
-//! size before any limit is checked. Second, every change resends the whole service, so copying its rows into structs would dominate the
-//! latency.
+//! size before any limit is checked.
+//! Second, every change resends the whole service, so copying its rows into structs would dominate the latency.
 
 use crate::error::Refusal;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};

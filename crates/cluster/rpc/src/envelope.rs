@@ -100,8 +100,8 @@ impl Envelope {
         Self::read_as(query, options, format)
     }
 
-    /// Records that the sender understands format version `stated`, as advertised when it connected. A query keeps its own version if
-    /// higher.
+    /// Records that the sender understands format version `stated`, as advertised when it connected.
+    /// A query keeps its own version if higher.
     pub(crate) fn decoded_by(mut self, stated: u8) -> Self {
         if let Body::Query { format, .. } = &mut self.body {
             *format = stated.max(*format);

@@ -25,8 +25,8 @@ pub(crate) async fn watch(conn: Weak<Conn>) -> bool {
             continue;
         }
         silent += 1;
-        // Ping if the connection is in use: a request is pending or was sent recently. Raft cancels requests early, so it rarely has one
-        // pending.
+        // Ping if the connection is in use: a request is pending or was sent recently.
+        // Raft cancels requests early, so it rarely has one pending.
         if conn.is_waiting() || conn.requests() != requests || silent >= IDLE_INTERVALS {
             if !ping(&conn).await && conn.last_heard() == received {
                 conn.close();

@@ -250,8 +250,8 @@ impl Loop {
                 }
                 let at = Instant::now() + wait;
                 self.retry_at = Some(at);
-                // Make the retry a full sync, because the failed step may have been the full sync itself, or the catalog may have been
-                // replaced.
+                // Make the retry a full sync, because the failed step may have been the full sync itself,
+                // or the catalog may have been replaced.
                 self.full_at = self.full_at.min(at);
             }
         }

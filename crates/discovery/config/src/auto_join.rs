@@ -156,8 +156,8 @@ pub fn redact(entry: &str) -> String {
         return "hidden".to_owned();
     };
     let provider = pairs.get("provider").unwrap_or_default();
-    // Treat a query with warnings as invalid, and so redact it. An unknown key may be a misspelled secret key or part of an unquoted
-    // secret.
+    // Treat a query with warnings as invalid, and so redact it.
+    // An unknown key may be a misspelled secret key or part of an unquoted secret.
     let valid = Query::read(entry).is_ok_and(|(_, warnings)| warnings.is_empty());
     if !valid && reader(provider).is_some() {
         return format!("provider={provider} hidden");

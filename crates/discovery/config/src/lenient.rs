@@ -1,5 +1,5 @@
-//! Accepts invalid settings whose intent is clear, as found in legacy files and in files shared by servers and clients. Runs after all
-//! sources are merged.
+//! Accepts invalid settings whose intent is clear, as found in legacy files and in files shared by servers and clients.
+//! Runs after all sources are merged.
 
 use crate::merge::{Settings, Value};
 

@@ -94,8 +94,8 @@ impl DataplaneService for Dataplane {
     ) -> Result<Response<BootstrapResponse>, Status> {
         self.0.admit_read(&request, RequestArea::DataPlane).await?;
         let token = token(&request)?;
-        // Read the proxy before resolving the token. The read is linearizable, so a follower has then also applied all earlier token
-        // changes.
+        // Read the proxy before resolving the token.
+        // The read is linearizable, so a follower has then also applied all earlier token changes.
         let found = self.find(request.get_ref(), &token).await;
         let caller = self.0.identify(&token).await?;
         let (node, proxy) = found?;

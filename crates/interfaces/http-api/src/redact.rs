@@ -91,8 +91,8 @@ fn scrub(text: &str) -> String {
     let mut rest = &text[..cut.unwrap_or(text.len())];
     let mut out = String::new();
     while let Some(next) = rest.chars().next() {
-        // Do not redact accessor IDs, which are not secret. Nor redact a UUID after a dash, which is part of a name such as a Nomad service
-        // ID.
+        // Do not redact accessor IDs, which are not secret.
+        // Nor redact a UUID after a dash, which is part of a name such as a Nomad service ID.
         let secret = if starts_with_uuid(rest) && !out.ends_with("AccessorID '") && !out.ends_with('-') {
             Some(UUID_BYTES)
         } else if out.ends_with("://") {

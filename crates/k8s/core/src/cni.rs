@@ -1,8 +1,8 @@
 //! Traffic redirection without a privileged init container.
 //!
 //! The CNI node agent listens in the network namespace of each pod. The pod's init container sends it [`Rules`], and exits once the agent
-//! has installed them. A `null` request only queries whether the pod has rules. The CNI plugin notifies the agent of a new pod before the
-//! pod's containers start.
+//! has installed them. A `null` request only queries whether the pod has rules.
+//! The CNI plugin notifies the agent of a new pod before the pod's containers start.
 //!
 //! [`Rules`]: crate::sidecar::redirect::Rules
 

@@ -1,8 +1,8 @@
 //! Translates pods into catalog registrations.
 //!
 //! [`Cluster`] stores the watched Kubernetes objects and marks the pods that a change affects. [`Cluster::registration`] returns the
-//! catalog rows (node, services and checks) that a pod should have. [`Ledger`] remembers the rows that were written, and turns the
-//! difference into transactions.
+//! catalog rows (node, services and checks) that a pod should have. [`Ledger`] remembers the rows that were written,
+//! and turns the difference into transactions.
 
 mod accounts;
 mod cluster;

@@ -40,8 +40,8 @@ pub const INBOUND_PORT: u16 = 20000;
 
 /// The settings of the init container and the sidecar.
 ///
-/// The chart may pin an older sidecar image, which rejects unknown fields. Serialize a new field only when the pod must not start without
-/// it.
+/// The chart may pin an older sidecar image, which rejects unknown fields.
+/// Serialize a new field only when the pod must not start without it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Settings {

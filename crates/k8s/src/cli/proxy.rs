@@ -115,8 +115,8 @@ pub(super) async fn run(args: Args) -> Result<()> {
         Command::Log { pod, update_level, reset } => {
             let query = if reset { "?level=info".to_owned() } else { update_level.unwrap_or_default() };
             if !query.is_empty() {
-                // Change the levels first and list them in a second request, because some Envoy versions do not list them in response to a
-                // change.
+                // Change the levels first and list them in a second request,
+                // because some Envoy versions do not list them in response to a change.
                 let found = running_pod(&cluster, namespace, &pod).await?;
                 for (_, port) in pods::admin_ports(&found) {
                     Admin { cluster: &cluster, pod: &found, port }

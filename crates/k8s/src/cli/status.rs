@@ -179,8 +179,8 @@ impl Inspection<'_> {
         report.mesh_pods =
             Count { ready: found.iter().filter(|pod| pods::is_ready(pod)).count(), total: found.len() };
         let services = Services::new(self.install, services);
-        // The warning about headless Services needs the ServiceDefaults and ProxyDefaults of all namespaces. Skip it if the user cannot
-        // list them.
+        // The warning about headless Services needs the ServiceDefaults and ProxyDefaults of all namespaces.
+        // Skip it if the user cannot list them.
         let defaults =
             tokio::try_join!(self.custom("servicedefaults", None), self.custom("proxydefaults", None));
         for pod in &found {

@@ -14,8 +14,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the init container logs why it is still waiting for the node agent.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Asks the node agent to install the rules, and returns once they are in place. Waits indefinitely for the agent, so the pod cannot start
-/// without its rules.
+/// Asks the node agent to install the rules, and returns once they are in place.
+/// Waits indefinitely for the agent, so the pod cannot start without its rules.
 pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
     call_agent(Some(rules)).await
 }

@@ -128,8 +128,8 @@ impl Sandboxes {
         let mut found = BTreeSet::new();
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            // Keep only mounted network namespaces, which have the same device number as the node's own. Skip files that have just been
-            // removed.
+            // Keep only mounted network namespaces, which have the same device number as the node's own.
+            // Skip files that have just been removed.
             let Ok(identity) = fs::metadata(&path).as_ref().map(identity) else { continue };
             if identity.0 == self.node.0 && identity != self.node {
                 found.insert(Sandbox { path, identity });

@@ -47,8 +47,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Whether the discovered kinds are out of date. Checks for newly served kinds and, with `all`, also for removed kinds and changed
-    /// versions.
+    /// Whether the discovered kinds are out of date.
+    /// Checks for newly served kinds and, with `all`, also for removed kinds and changed versions.
     pub(super) async fn is_outdated(&self, all: bool) -> Result<bool> {
         if self.versions.is_empty() {
             return self.has_gateway_api().await;

@@ -114,8 +114,8 @@ impl Entries {
                 {
                     forwarded.insert(entry.mesh_name(None));
                 }
-                // Skip routers that this controller built from Service routes. They result from this lookup, so counting them would be
-                // circular.
+                // Skip routers that this controller built from Service routes.
+                // They result from this lookup, so counting them would be circular.
                 if kind == "service-router"
                     && entry.meta.as_ref().is_some_and(|meta| meta.contains_key(OWNER_META))
                 {

@@ -229,8 +229,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Writes an object with server-side apply. This removes fields that this controller no longer sets, and preserves other managers'
-    /// fields.
+    /// Writes an object with server-side apply.
+    /// This removes fields that this controller no longer sets, and preserves other managers' fields.
     async fn apply_object(&self, key: &Key, mut object: Value, force: bool) -> Result<()> {
         let resource = self.cluster.resource(key.kind);
         (object["apiVersion"], object["kind"]) = (resource.api_version.into(), resource.kind.into());

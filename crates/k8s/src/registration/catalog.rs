@@ -67,8 +67,8 @@ pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<
             }
             Err(error) => {
                 tracing::warn!("cannot update the catalog; retrying: {error:#}");
-                // Schedule a full comparison with the catalog. The failed write may have been applied, and the servers may come back with
-                // other data.
+                // Schedule a full comparison with the catalog.
+                // The failed write may have been applied, and the servers may come back with other data.
                 comparison_due = Instant::now();
                 sleep(backoff.advance()).await;
             }

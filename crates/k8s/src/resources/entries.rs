@@ -23,8 +23,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 use tokio::time::{Instant, sleep, timeout};
 use types::names::{ANY, DEFAULT};
 
-/// The maximum number of namespaces watched with blocking queries, which use one connection each. Changes in other namespaces are found by
-/// the periodic resync.
+/// The maximum number of namespaces watched with blocking queries, which use one connection each.
+/// Changes in other namespaces are found by the periodic resync.
 const FOLLOWED_MAX: usize = 32;
 const CONFLICT: &str = "the config entry changed in Consul at the same time";
 
@@ -192,8 +192,8 @@ impl Controller<'_> {
 
     /// Creates the namespace in this datacenter and in the primary, where config entries are written.
     ///
-    /// A secondary normally forwards the creation to the primary. It does not while either datacenter has a server older than storage
-    /// format 3.
+    /// A secondary normally forwards the creation to the primary.
+    /// It does not while either datacenter has a server older than storage format 3.
     async fn ensure_namespace(&self, name: &str) -> Result<()> {
         let (consul, primary) = (&self.context.consul, self.in_primary());
         consul.ensure_namespace(name).await?;

@@ -122,8 +122,8 @@ impl Controller<'_> {
         Ok(found.and_then(|node| node.services).is_some_and(|services| services.contains_key(&service_id)))
     }
 
-    /// Creates the instance's namespace if it is in the local datacenter and partition. Then checks that the catalog can be queried for the
-    /// instance.
+    /// Creates the instance's namespace if it is in the local datacenter and partition.
+    /// Then checks that the catalog can be queried for the instance.
     async fn prepare(&self, instance: &Instance) -> Result<()> {
         let install = &self.context.install;
         if instance.datacenter == install.datacenter && instance.partition == install.partition {

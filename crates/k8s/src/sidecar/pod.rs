@@ -108,8 +108,8 @@ impl Pod {
         fs::exists(format!("{}/{REDIRECTION_FILE}", self.directory)).unwrap_or(true)
     }
 
-    /// Copies the saved report of the installed rules to the container's termination log. Does nothing outside a pod, where that file is
-    /// missing.
+    /// Copies the saved report of the installed rules to the container's termination log.
+    /// Does nothing outside a pod, where that file is missing.
     pub(super) fn report_redirection(&self) {
         let Ok(mut log) = fs::File::options().write(true).truncate(true).open(TERMINATION_LOG) else {
             return;

@@ -140,8 +140,8 @@ impl Reconciler<'_> {
         Ok(())
     }
 
-    /// Computes the instances that the catalog should have. Returns `None` until every kind has been listed, so that an incomplete cache
-    /// causes no deregistration.
+    /// Computes the instances that the catalog should have.
+    /// Returns `None` until every kind has been listed, so that an incomplete cache causes no deregistration.
     fn desired(&self) -> Option<Desired> {
         let Caches { services, slices, nodes, ingresses } = self.caches;
         let (services, slices, nodes) = (services.all()?, slices.all()?, nodes.all()?);

@@ -40,8 +40,8 @@ pub(super) struct Lookup<'a> {
     kube: &'a kube::Client,
     cache: &'a Cache,
     namespace: &'a str,
-    /// Whether a controller owns the pod. Such pods may use cached lists, because they are created in bulk and no user reads their
-    /// admission warnings.
+    /// Whether a controller owns the pod.
+    /// Such pods may use cached lists, because they are created in bulk and no user reads their admission warnings.
     is_owned: bool,
     started: Instant,
 }

@@ -67,8 +67,8 @@ struct Admitted {
 impl Admitted {
     async fn injected(state: &State, injection: Injection, target: &Target<'_>, lookup: &Lookup<'_>) -> Self {
         let Injection { mut pod, patch, mut warnings, violation } = injection;
-        // Report a quota violation as a warning and let the API server decide, because the quota's usage may have changed since it was
-        // read.
+        // Report a quota violation as a warning and let the API server decide,
+        // because the quota's usage may have changed since it was read.
         warnings.extend(violation);
         pod.metadata.namespace = Some(target.namespace.to_owned());
         if let Some(quotas) = target.quotas {

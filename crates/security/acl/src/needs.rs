@@ -551,8 +551,8 @@ fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Ref
         if at + 1 == commands.len() {
             break;
         }
-        // Deny a batch that continues after a transaction. The transaction may fail, so the state against which to authorize the next
-        // command is unknown.
+        // Deny a batch that continues after a transaction.
+        // The transaction may fail, so the state against which to authorize the next command is unknown.
         if matches!(command, Command::Txn { .. }) {
             return Err(denied().into());
         }

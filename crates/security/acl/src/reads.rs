@@ -113,8 +113,8 @@ pub(crate) fn authorize<'a>(
     query: &Query,
 ) -> Result<Option<Exports<'a>>, RequestError> {
     let exports = Exports::for_read(store, caller, query);
-    // For a read of another partition's exports, filter the rows instead of denying the query, so that a watch sees an empty result when an
-    // export is removed.
+    // For a read of another partition's exports, filter the rows instead of denying the query,
+    // so that a watch sees an empty result when an export is removed.
     let needed = need(query, caller.rights.lists_keys());
     if exports.is_none() || needed == Need::Server || matches!(query, Query::GroupHealth(_)) {
         needed.check(caller)?;

@@ -183,8 +183,8 @@ fn write_check(
     let stored = store.service_on(tenancy, peer, node, &check.service_id);
     match registered.or(stored.map(|s| &**s)) {
         Some(service) => write_service(caller, tenancy, &service.service),
-        // The check's service does not exist, so the write will fail anyway. Require `node:write`, because the request's service name
-        // cannot be trusted.
+        // The check's service does not exist, so the write will fail anyway.
+        // Require `node:write`, because the request's service name cannot be trusted.
         None => write_node(caller, tenancy, node),
     }
 }

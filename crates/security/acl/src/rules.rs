@@ -100,8 +100,8 @@ pub struct Rules {
     pub rules: Vec<Rule>,
     /// Warnings about parts of the policy that are ignored or have a surprising effect.
     pub warnings: Vec<String>,
-    /// Errors for rules outside the policy's partition or namespace. New policies with such rules are rejected, but stored ones may have
-    /// them.
+    /// Errors for rules outside the policy's partition or namespace.
+    /// New policies with such rules are rejected, but stored ones may have them.
     pub outside: Vec<String>,
     /// Whether the policy has `namespace` or `partition` blocks, which Consul's community edition accepts and ignores.
     pub has_tenancy_blocks: bool,

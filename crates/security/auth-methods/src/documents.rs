@@ -20,8 +20,8 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 const AGE_MIN: Duration = Duration::from_secs(10);
 /// How long a cached document stays in use while its provider is unavailable.
 const STALE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The timeout for refreshing a cached document. It is short, because one login may have to refresh both the discovery document and the
-/// JWKS.
+/// The timeout for refreshing a cached document.
+/// It is short, because one login may have to refresh both the discovery document and the JWKS.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed refresh.
 const REFRESH_BACKOFF: Duration = Duration::from_secs(30);

@@ -253,8 +253,8 @@ impl CertificateAuthority {
                     refused(format!("cannot sign the certificate: {reason}"))
                 },
             )?;
-            // Vault chose the serial number. Allocate a local one anyway, because that Raft write gives the leaf a new index for blocking
-            // queries.
+            // Vault chose the serial number.
+            // Allocate a local one anyway, because that Raft write gives the leaf a new index for blocking queries.
             (leaf, self.serial().await?.0)
         } else {
             let (index, serial) = self.serial().await?;

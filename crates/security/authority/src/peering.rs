@@ -1,8 +1,8 @@
 //! The certificate that a server presents to peered clusters.
 //!
 //! With the built-in provider, every server holds the CA's key and signs its own certificate when a peer connects. This needs neither a
-//! leader nor a Raft write, and picks up a CA rotation at the next handshake. With Vault, each server requests its certificate from the
-//! leader in advance.
+//! leader nor a Raft write, and picks up a CA rotation at the next handshake.
+//! With Vault, each server requests its certificate from the leader in advance.
 
 use crate::{ca_server::Stored, schedule, unix_s};
 use connect_ca::{Csr, Identity, KeyPair, Settings, Signing, SpiffeId, key_pem, leaf_csr, trust_domain};

@@ -19,8 +19,8 @@ const MOUNT_TTL: Duration = Duration::from_secs(8760 * 3600);
 /// Seconds subtracted from a requested TTL, so that a certificate does not outlive its issuer if Vault's clock runs ahead.
 pub(crate) const SKEW_S: i64 = 60;
 
-/// An LRU cache of Vault connections. It lets the CA keep using the login from a configuration's validation, because an AppRole secret ID
-/// may be single-use.
+/// An LRU cache of Vault connections.
+/// It lets the CA keep using the login from a configuration's validation, because an AppRole secret ID may be single-use.
 pub(crate) struct Connections {
     host_cas: HostAuthorities,
     recent: Mutex<VecDeque<Arc<Connection>>>,
@@ -160,8 +160,8 @@ impl VaultCa<'_> {
         found
     }
 
-    /// Returns the intermediate's issuer ID in Vault, if it can sign. Also creates the PKI role for leaves, which a mount set up by Consul
-    /// lacks.
+    /// Returns the intermediate's issuer ID in Vault, if it can sign.
+    /// Also creates the PKI role for leaves, which a mount set up by Consul lacks.
     async fn issuer_id(&self, intermediate: &CaCert) -> Result<Option<String>, Error> {
         let (pki, pem) = (self.intermediate(), intermediate.pem());
         let mut known = self.connection.issuer.lock().await;
@@ -200,8 +200,8 @@ impl VaultCa<'_> {
         let signed = timeout(TIMEOUT, signed).await.unwrap_or(Err(Error::Timeout(TIMEOUT.as_secs())));
         match &signed {
             Err(error @ Error::Timeout(_)) => *self.connection.outage.lock() = Some(error.clone()),
-            // Forget the cached Vault issuer, because it or its role may have changed. Skip that if the lock is held, since a lookup is
-            // then in progress.
+            // Forget the cached Vault issuer, because it or its role may have changed.
+            // Skip that if the lock is held, since a lookup is then in progress.
             Err(Error::Status { .. } | Error::Malformed(_)) => {
                 if let Ok(mut known) = self.connection.issuer.try_lock() {
                     *known = None;

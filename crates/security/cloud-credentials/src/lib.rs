@@ -1,8 +1,8 @@
 //! Credentials for cloud APIs, shared by auth methods, cloud auto-join and backups.
 //!
 //! [`aws`] has the AWS credential chain and request signing. Requests go through [`Fetch`], which tests replace. Only [`HttpFetch`] and
-//! [`aws::Machine::of_process`] do I/O. Google's credentials are in the separate crate `google-credentials`, because its dependencies are
-//! slow to compile.
+//! [`aws::Machine::of_process`] do I/O.
+//! Google's credentials are in the separate crate `google-credentials`, because its dependencies are slow to compile.
 
 pub mod aws;
 pub mod causes;

@@ -48,8 +48,8 @@ impl Authority {
         X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.issuer().as_raw() == self.subject)
     }
 
-    /// Re-signs the X.509 v3 certificate `der` with this CA's exact name as its issuer. If `subject` is given, its name and key are copied
-    /// in too.
+    /// Re-signs the X.509 v3 certificate `der` with this CA's exact name as its issuer.
+    /// If `subject` is given, its name and key are copied in too.
     ///
     /// This is needed because `rcgen` keeps only one value per attribute type, and so truncates names such as `DC=example,DC=com`.
     pub(crate) fn reissue(&self, der: &[u8], subject: Option<&X509Certificate<'_>>) -> Option<Vec<u8>> {

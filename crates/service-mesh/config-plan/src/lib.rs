@@ -23,8 +23,8 @@ use entries::lint::Finding;
 use report::Plan;
 use std::collections::BTreeSet;
 
-/// Predicts the effects of the proposed changes, leaving out any that the servers would reject. Each proposal must be for a different
-/// entry.
+/// Predicts the effects of the proposed changes, leaving out any that the servers would reject.
+/// Each proposal must be for a different entry.
 ///
 /// # Errors
 /// There are too many calls to compare.

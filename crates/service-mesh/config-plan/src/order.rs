@@ -28,16 +28,16 @@ pub struct Proposal {
     pub is_deletion: bool,
 }
 
-/// The preferred order in which to write config entries. Intentions precede routing entries, so that no request is routed to a service that
-/// still denies it.
+/// The preferred order in which to write config entries.
+/// Intentions precede routing entries, so that no request is routed to a service that still denies it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Foundation,
     Protocol,
     Intention,
     WildcardIntention,
-    /// A `service-intentions` entry that loses a source. It is written after the wildcard intentions, because the removed caller falls back
-    /// to them.
+    /// A `service-intentions` entry that loses a source.
+    /// It is written after the wildcard intentions, because the removed caller falls back to them.
     ShrunkIntention,
     Resolver,
     Splitter,

@@ -138,8 +138,8 @@ pub fn check_selected(entries: &[Arc<ConfigEntry>], is_selected: impl Fn(&Config
         linter.jwt_providers();
         linter.fields();
         if WITH_STATUS.contains(&entry.kind()) {
-            // A gateway's status depends on every route, so pass all entries. A route's status depends on no other route, so pass only that
-            // route.
+            // A gateway's status depends on every route, so pass all entries.
+            // A route's status depends on no other route, so pass only that route.
             let routes =
                 if entry.kind() == EntryKind::ApiGateway { entries } else { std::slice::from_ref(entry) };
             linter.status(&Bindings::new(&index, view.clone(), routes.iter().map(Arc::as_ref)));

@@ -54,8 +54,8 @@ pub(crate) fn fallbacks(
 
 pub(crate) const NO_ROOTS_VERSION: &str = "refused";
 
-/// Builds a placeholder for a peer's CA roots that a proxy has rejected. The placeholder holds the local roots, because Envoy requires at
-/// least one certificate.
+/// Builds a placeholder for a peer's CA roots that a proxy has rejected.
+/// The placeholder holds the local roots, because Envoy requires at least one certificate.
 ///
 /// It admits nobody: TLS contexts that use it require a peer's identity, which the local CA never signs.
 pub(crate) fn no_peer_roots(resources: &Resources, name: &str) -> Option<Resource> {
@@ -211,8 +211,8 @@ fn is_plain(rule: &Json) -> bool {
 /// Copies the RBAC rules of `new` into `old`. Drops filter chains that are absent from `new` or cannot hold the rules.
 fn replace(kind: Kind, old: &mut Json, new: &Json) -> Option<()> {
     if kind == Kind::Route {
-        // Give up if `old` or `new` has an API gateway's access rules, because those cannot be copied reliably between route
-        // configurations.
+        // Give up if `old` or `new` has an API gateway's access rules,
+        // because those cannot be copied reliably between route configurations.
         let hosts = [&*old, new].into_iter().flat_map(|of| items(of, ["virtual_hosts"; 2]));
         let of_routes =
             hosts.flat_map(|host| items(host, ["routes"; 2])).any(|route| own_rules(route).is_some());

@@ -6,8 +6,8 @@ use proxy_plan::{
 };
 use types::{Str, entry::Mesh};
 
-/// Returns the request normalization of a destination's sidecar, from the `mesh` entry. An unrecognized action value is treated as
-/// `REJECT_REQUEST`.
+/// Returns the request normalization of a destination's sidecar, from the `mesh` entry.
+/// An unrecognized action value is treated as `REJECT_REQUEST`.
 pub(crate) fn incoming(mesh: Option<&Mesh>) -> Normalization {
     let incoming = mesh.and_then(|m| m.http.as_ref()).and_then(|h| h.incoming.as_ref());
     let given = incoming.and_then(|i| i.request_normalization.clone()).unwrap_or_default();

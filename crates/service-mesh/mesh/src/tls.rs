@@ -21,8 +21,8 @@ pub(crate) struct Identity<'a> {
     pub(crate) leaf: &'a ServiceLeaf,
     pub(crate) roots: &'a CaRoots,
     pub(crate) tls: Option<&'a MeshTls>,
-    /// A suffix of the secret's name, such as `?ns=shop`. It distinguishes this leaf certificate from the proxy's others for the same
-    /// service name.
+    /// A suffix of the secret's name, such as `?ns=shop`.
+    /// It distinguishes this leaf certificate from the proxy's others for the same service name.
     pub(crate) qualifier: &'a str,
 }
 
@@ -93,8 +93,8 @@ fn suite(name: &str) -> String {
 }
 
 impl Identity<'_> {
-    /// Returns the name of the SDS secret that holds the leaf certificate. Referring to it by name lets a renewal happen without draining
-    /// connections.
+    /// Returns the name of the SDS secret that holds the leaf certificate.
+    /// Referring to it by name lets a renewal happen without draining connections.
     fn name(&self) -> Str {
         format!("leaf:{}{}", self.leaf.service, self.qualifier).into()
     }

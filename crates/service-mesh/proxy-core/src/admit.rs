@@ -252,8 +252,8 @@ fn not_a_path() -> Reply {
 
 fn parsed_target(uri: Uri) -> Result<(Uri, Target), Reply> {
     let parsed = uri.path_and_query().ok_or_else(not_a_path)?;
-    // Supply the path `/` that `http://host` and `http://host?query` imply. For `http://host`, `Uri` reports the path as `/` but would send
-    // an empty one.
+    // Supply the path `/` that `http://host` and `http://host?query` imply.
+    // For `http://host`, `Uri` reports the path as `/` but would send an empty one.
     let target = match parsed.as_str() {
         "/" => PathAndQuery::from_static("/"),
         text if text.starts_with('?') || !text.is_ascii() => {

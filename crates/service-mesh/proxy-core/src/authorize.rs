@@ -94,8 +94,8 @@ pub struct Allowed {
 impl Allowed {
     /// Applies the authorizer's edits to the request, and returns its edits for the response.
     ///
-    /// Headers that the authorizer may set are first removed, so that a client cannot forge them. Those set by the `earlier` filters are
-    /// kept.
+    /// Headers that the authorizer may set are first removed, so that a client cannot forge them.
+    /// Those set by the `earlier` filters are kept.
     pub(crate) fn apply(
         self,
         authorizer: &Authorizer,
@@ -143,8 +143,8 @@ fn is_sent(plan: &HttpAuthorizer, name: &HeaderName) -> bool {
         || !is_fixed(name) && is_listed(&plan.to_authorizer, name)
 }
 
-/// Whether some authorizer sets this header and no authorizer reads it. A client's value of such a header must be stripped before routing
-/// and access checks.
+/// Whether some authorizer sets this header and no authorizer reads it.
+/// A client's value of such a header must be stripped before routing and access checks.
 pub(crate) fn is_only_an_output(filters: &[Filter], name: &HeaderName) -> bool {
     let mut authorizers = filters
         .iter()

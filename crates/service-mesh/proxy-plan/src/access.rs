@@ -146,8 +146,8 @@ impl Source {
 
 impl Services {
     fn include(&self, id: &Id<'_>) -> bool {
-        // For a peer, a wildcard does not match a name that contains `;` or `,`. The peer's CA could otherwise inject fields into
-        // `x-forwarded-client-cert`.
+        // For a peer, a wildcard does not match a name that contains `;` or `,`.
+        // The peer's CA could otherwise inject fields into `x-forwarded-client-cert`.
         let is = |name: &str, found: &str| match name {
             "*" => !found.is_empty() && (self.peer.is_empty() || !found.contains([';', ','])),
             name => is_component(name, found),

@@ -13,8 +13,8 @@ plans! {
         Empty,
         /// One fixed address.
         Static(Address),
-        /// The endpoints come from the [`Endpoints`] resource that has the cluster's name. While it is missing, the previous endpoints are
-        /// kept.
+        /// The endpoints come from the [`Endpoints`] resource that has the cluster's name.
+        /// While it is missing, the previous endpoints are kept.
         Catalog,
         /// The proxy resolves host names.
         Dns {

@@ -45,8 +45,8 @@ pub mod xds {
     include!("../proto/generated/envoy.service.discovery.v3.rs");
 }
 
-/// The version of the plan format. A proxy advertises the version it supports. The agent fails closed for any setting that needs a newer
-/// one.
+/// The version of the plan format. A proxy advertises the version it supports.
+/// The agent fails closed for any setting that needs a newer one.
 pub const FORMAT: u32 = 2;
 /// The xDS node metadata key under which a proxy reports its [`FORMAT`], as a decimal string.
 pub const FORMAT_KEY: &str = "plan_format";

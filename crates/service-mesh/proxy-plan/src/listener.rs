@@ -86,8 +86,8 @@ sparse_plans! {
         pub access_log: Option<Box<AccessLog>>,
     }
 
-    /// The limits of an ingress or API gateway listener, where `None` means unlimited. Such a listener does not let clients set
-    /// proxy-internal headers.
+    /// The limits of an ingress or API gateway listener, where `None` means unlimited.
+    /// Such a listener does not let clients set proxy-internal headers.
     #[derive(Copy)]
     pub struct Edge {
         /// Maximum connections per filter chain.

@@ -1,5 +1,5 @@
-//! Watches the proxy's configuration on the agent, over xDS or the HTTP API. The last configuration stays active while neither is
-//! reachable.
+//! Watches the proxy's configuration on the agent, over xDS or the HTTP API.
+//! The last configuration stays active while neither is reachable.
 
 pub(crate) mod agent;
 mod dial;

@@ -47,8 +47,8 @@ impl Store {
         Self { reserved, ..Self::default() }
     }
 
-    /// Records changed and removed resources. A resource that cannot be decoded is removed, because its previous version may be more
-    /// permissive.
+    /// Records changed and removed resources.
+    /// A resource that cannot be decoded is removed, because its previous version may be more permissive.
     pub(crate) fn change(&mut self, changed: &[Encoded<'_>], removed: &[String], unix_ms: u64) -> Change {
         let mut out = Change::default();
         for key in removed {

@@ -149,8 +149,8 @@ pub(crate) struct Endpoint<S> {
     /// Without TLS: the bytes that the socket has not accepted yet.
     unsent: io::Cursor<Vec<u8>>,
     has_written: bool,
-    /// How many more TLS records may be sent under a TLS 1.2 key. At the limit, rustls would send `close_notify` and discard further
-    /// writes.
+    /// How many more TLS records may be sent under a TLS 1.2 key.
+    /// At the limit, rustls would send `close_notify` and discard further writes.
     records_left: u64,
 }
 

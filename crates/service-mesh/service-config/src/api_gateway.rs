@@ -160,8 +160,8 @@ pub fn server_names(
     parents: &[ResourceReference],
     route: &[Str],
 ) -> Vec<String> {
-    // A route with server names is assumed to want TLS passthrough. It binds to a TLS-terminating listener only if it names that listener
-    // explicitly.
+    // A route with server names is assumed to want TLS passthrough.
+    // It binds to a TLS-terminating listener only if it names that listener explicitly.
     let is_named = parents.iter().any(|parent| parent.section_name == listener.name);
     let reads_sni = listener.tls.passthrough || (is_named && !listener.tls.certificates.is_empty());
     match route {

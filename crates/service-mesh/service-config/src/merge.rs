@@ -1,8 +1,8 @@
 //! Merges central configuration into the registrations of proxies and gateways.
 //!
 //! For a proxy, the order of precedence is its registration, its service's `service-defaults`, then `proxy-defaults`. For an upstream, it
-//! is the upstream's own settings, its item in `UpstreamConfig.Overrides`, `UpstreamConfig.Defaults`, then the destination service's
-//! protocol.
+//! is the upstream's own settings, its item in `UpstreamConfig.Overrides`,
+//! `UpstreamConfig.Defaults`, then the destination service's protocol.
 
 use crate::{settings, view::View};
 use serde_json::{Map, Value as Json, json};

@@ -73,8 +73,8 @@ impl<'a> View<'a> {
         Self::make(entries, tenancy.clone(), true)
     }
 
-    /// Selects the version of the rules for compiling chains, so that old Raft log entries replay with their original result. The default
-    /// is `Rules::Revised`.
+    /// Selects the version of the rules for compiling chains, so that old Raft log entries replay with their original result.
+    /// The default is `Rules::Revised`.
     #[must_use]
     pub fn by(self, rules: Rules) -> Self {
         Self { rules, ..self }

@@ -34,8 +34,8 @@ impl Subscriptions {
         self.0.get(input)?.0.answer()
     }
 
-    /// While the leaf certificate `input` is pending, returns the same service's earlier leaf to use instead. This happens when its host
-    /// names change.
+    /// While the leaf certificate `input` is pending, returns the same service's earlier leaf to use instead.
+    /// This happens when its host names change.
     fn previous_leaf(&self, input: &Input) -> Option<&Input> {
         let Input::Leaf { tenancy, service, .. } = input else { return None };
         let same_identity = |other: &&Input| matches!(other, Input::Leaf { tenancy: t, service: s, .. } if t == tenancy && s == service);

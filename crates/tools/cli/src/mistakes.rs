@@ -66,8 +66,8 @@ pub(crate) fn flag(flags: &[Flag], written: &str) -> Option<String> {
     Some(format!("Did you mean -{}?", meant.join(" or -")))
 }
 
-/// Explains why a word that looks like a flag was parsed as a positional argument. `words` is the command line, and `args` is its
-/// positional part.
+/// Explains why a word that looks like a flag was parsed as a positional argument.
+/// `words` is the command line, and `args` is its positional part.
 pub(crate) fn misread_flag(command: &Command, words: &[String], args: &[String]) -> Option<String> {
     let first = args.first()?;
     if WITH_CHILD.contains(&command.path) || words.iter().any(|word| word == "--") {

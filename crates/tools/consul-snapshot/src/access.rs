@@ -88,8 +88,8 @@ fn same_rules(a: &str, b: &str) -> bool {
 
 impl Access {
     pub(crate) fn token(&mut self, mut record: Value, out: &mut Output<'_>) -> Result<()> {
-        // Drop the legacy `Type` field that older Consul versions store. Keep it only for a management token that lacks the management
-        // policy.
+        // Drop the legacy `Type` field that older Consul versions store.
+        // Keep it only for a management token that lacks the management policy.
         let is_management = |link: &Value| link.text("ID").is_ok_and(|id| id == GLOBAL_MANAGEMENT);
         if record.text("Type")? != "management" || record.list("Policies")?.iter().any(is_management) {
             record.take("Type");

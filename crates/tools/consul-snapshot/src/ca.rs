@@ -15,8 +15,8 @@ const SERIAL_GAP: u64 = 1 << 32;
 pub(crate) struct Ca {
     config: Option<CaConfig>,
     roots: Vec<CaRoot>,
-    /// All past and current keys of the built-in CA provider. A key has a certificate here only if it is a secondary datacenter's
-    /// intermediate key.
+    /// All past and current keys of the built-in CA provider.
+    /// A key has a certificate here only if it is a secondary datacenter's intermediate key.
     keys: Vec<CaProviderState>,
     serial: u64,
 }
@@ -97,8 +97,8 @@ impl Ca {
         }
     }
 
-    /// Finds the private key that signs leaf certificates, by trying each key against the certificate. Consul's key IDs differ between
-    /// versions.
+    /// Finds the private key that signs leaf certificates, by trying each key against the certificate.
+    /// Consul's key IDs differ between versions.
     fn signing_state(&self, active: &CaRoot) -> std::result::Result<CaProviderState, String> {
         let newest = active.intermediate_certs.last().map(|pem| pem.trim());
         let found = self.keys.iter().find_map(|key| {

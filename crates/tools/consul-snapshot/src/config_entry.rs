@@ -16,8 +16,8 @@ use types::{
     record::RaftIndex,
 };
 
-/// Decodes a config entry record into its kind and entry. The record is a byte string with two nested values: the kind, and a request that
-/// holds the entry.
+/// Decodes a config entry record into its kind and entry.
+/// The record is a byte string with two nested values: the kind, and a request that holds the entry.
 pub(crate) fn unwrap(record: &Value) -> Result<(Str, Value)> {
     let mut raw = record.as_bytes("it")?;
     let kind = Str::new(String::from_utf8_lossy(value::read(&mut raw)?.0.as_bytes("its kind")?));

@@ -1,7 +1,7 @@
 //! Imports AWS App Mesh from Kubernetes objects, AWS CLI documents or CloudFormation templates.
 //!
-//! A virtual node becomes a service or a subset. A virtual service becomes a `service-router` in front of its nodes. Each backend of a node
-//! becomes an intention.
+//! A virtual node becomes a service or a subset.
+//! A virtual service becomes a `service-router` in front of its nodes. Each backend of a node becomes an intention.
 
 mod gateways;
 mod matches;

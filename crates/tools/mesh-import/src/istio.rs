@@ -1,8 +1,8 @@
 //! Converts Istio objects to config entries.
 //!
 //! Istio and Gateway API routes are read into a common form ([`route`]). They are written as `service-router` entries ([`router`]) or as
-//! API gateway routes ([`gateway_route`]). Policies are converted last, because they depend on the protocols and gateways that result from
-//! the routes.
+//! API gateway routes ([`gateway_route`]).
+//! Policies are converted last, because they depend on the protocols and gateways that result from the routes.
 
 mod authorization;
 mod authorizer;

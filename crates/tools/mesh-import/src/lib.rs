@@ -1,8 +1,8 @@
 //! Converts Istio, Gateway API and App Mesh objects to config entries.
 //!
 //! [`convert`] runs the converters of one [`Source`]. It returns validated entries in an order that a server accepts, and a report of what
-//! was not converted. The entries never allow more traffic than the source mesh did. The crate does no I/O: the caller reads and writes
-//! files.
+//! was not converted. The entries never allow more traffic than the source mesh did.
+//! The crate does no I/O: the caller reads and writes files.
 
 mod app_mesh;
 mod budget;

@@ -214,8 +214,8 @@ fn intentions(
         return Err("the stored entry requires a different JWT; -overwrite replaces it".to_owned());
     }
     let (old_sources, new_sources) = (by_caller(&old.sources, owner), by_caller(&new.sources, owner));
-    // Keep honouring stored intentions from a named caller to the destination `*`. A stored `*` to `*` intention is only a default, which
-    // the import overrides.
+    // Keep honouring stored intentions from a named caller to the destination `*`.
+    // A stored `*` to `*` intention is only a default, which the import overrides.
     let mut general = by_caller(&body(ANY).sources, owner);
     general.retain(|caller, _| caller.3 != ANY);
     let mut callers = new_sources.clone();

@@ -153,8 +153,8 @@ impl Object {
 
 /// A field of an object, which may be absent. `null` counts as absent.
 ///
-/// Getters return `None` or an empty value for an absent field. A value of the wrong type is treated as absent, and is also reported as
-/// lost.
+/// Getters return `None` or an empty value for an absent field.
+/// A value of the wrong type is treated as absent, and is also reported as lost.
 #[derive(Clone)]
 pub(crate) struct Field<'a> {
     pub object: &'a Object,

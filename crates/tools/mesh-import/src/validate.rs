@@ -203,8 +203,8 @@ fn restrict(entry: &mut ConfigEntry) -> Option<&'static str> {
                 router.routes.push(Clone::clone(route));
                 is_valid(EntryBody::ServiceRouter(router))
             };
-            // Make the invalid routes return 503. If each route is valid on its own, the error lies with some destination, so all routes
-            // return 503.
+            // Make the invalid routes return 503.
+            // If each route is valid on its own, the error lies with some destination, so all routes return 503.
             let all_valid = routes.iter().all(alone);
             for route in routes.iter_mut().filter(|route| all_valid || !alone(route)) {
                 let blocked = route.destination.as_ref().is_some_and(|to| blocks(&to.policy));

@@ -86,8 +86,8 @@ impl Route<'_> {
         narrows.then(|| format!("its grants for datacenter {from:?} do not apply in {to:?}"))
     }
 
-    /// For each datacenter restriction in an ACL object, returns whether it lists the source datacenter, and whether it lists the
-    /// destination.
+    /// For each datacenter restriction in an ACL object,
+    /// returns whether it lists the source datacenter, and whether it lists the destination.
     fn datacenter_limits(&self, id: &Id, object: &Object) -> impl Iterator<Item = (bool, bool)> {
         let parts: Vec<&Value> = match id.kind {
             Kind::Policy => vec![&object.body],

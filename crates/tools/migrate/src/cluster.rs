@@ -73,8 +73,8 @@ impl Cluster {
         self.client.call(method, path, params, body, REQUEST_TIMEOUT).await.map_err(|e| self.error(e))
     }
 
-    /// Makes a consistent read and returns the response, whatever its status. Stale data could make the copy delete an object or bring back
-    /// a deleted one.
+    /// Makes a consistent read and returns the response, whatever its status.
+    /// Stale data could make the copy delete an object or bring back a deleted one.
     pub(crate) async fn get(&self, path: impl Into<Path>, mut params: Params) -> Result<ApiResponse, Error> {
         params.push(("consistent", String::new()));
         self.call(Method::GET, path, &params, Vec::new()).await

@@ -105,8 +105,8 @@ impl Scope {
         Self::new(&self.partition, "")
     }
 
-    /// Returns the query parameters that select the scope. Defaults are omitted, because Consul Community Edition rejects even the value
-    /// `default`.
+    /// Returns the query parameters that select the scope.
+    /// Defaults are omitted, because Consul Community Edition rejects even the value `default`.
     pub(crate) fn params(&self) -> Vec<(&'static str, String)> {
         let all = [("partition", &self.partition), ("ns", &self.namespace)];
         all.into_iter().filter(|(_, name)| !name.is_empty()).map(|(key, name)| (key, name.clone())).collect()

@@ -186,8 +186,8 @@ impl<'a> Reader<'a> {
     }
 
     async fn catalog(&mut self, scope: &Scope) -> Result<(), Error> {
-        // Use the UI endpoint, because no other returns nodes, services and checks at one index. It lacks node locality, which is read from
-        // the catalog.
+        // Use the UI endpoint, because no other returns nodes, services and checks at one index.
+        // It lacks node locality, which is read from the catalog.
         let dump = self.rows("/v1/internal/ui/nodes", scope).await?;
         let nodes = if scope.namespace.is_empty() {
             self.rows("/v1/catalog/nodes", scope).await?

@@ -47,8 +47,8 @@ fn try_exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut M
     let mut diffs = judge(case, &expect, &reply, &body, &memory.vars);
     let ms = u64::try_from(elapsed.as_millis())?;
     if let Some((least, most)) = expect.elapsed_ms
-        // Allow the request nearly twice its recorded maximum duration, for slow machines. A query that wrongly blocks would exceed even
-        // that.
+        // Allow the request nearly twice its recorded maximum duration, for slow machines.
+        // A query that wrongly blocks would exceed even that.
         && !(least..most * 19 / 10).contains(&ms)
     {
         diffs.push(Diff::text("elapsed ms", format!("{least}…{most}"), ms));

@@ -88,8 +88,8 @@ fn a_client_starts_on_a_full_or_read_only_disk_and_recovers() -> Result<()> {
         ensure!(checks(&agent).contains("passing"));
         ensure!(put(&agent, "maintenance?enable=true", "") == 500 && !checks(&agent).contains("maintenance"));
         ensure!(put(&agent, "check/pass/alive", "") == 200);
-        // Before a TTL update is accepted, the check's saved status must be invalidated. That works on a full disk, but not on a read-only
-        // one.
+        // Before a TTL update is accepted, the check's saved status must be invalidated.
+        // That works on a full disk, but not on a read-only one.
         ensure!(put(&agent, "check/warn/alive", "") == if is_full { 200 } else { 500 });
         ensure!(checks(&agent).contains("warning"));
 
@@ -148,8 +148,8 @@ fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Res
         logs(failure)?;
     }
 
-    // Measure CPU time while waiting a few seconds for a TLS file change to be noticed. An accept loop without backoff would use a whole
-    // core.
+    // Measure CPU time while waiting a few seconds for a TLS file change to be noticed.
+    // An accept loop without backoff would use a whole core.
     let (begun, cpu) = (now(), cpu_time(&pid_file)?);
     fs::write(&ca, fs::read(&ca)?)?;
     logs("TLS files changed, but are not usable")?;

@@ -155,8 +155,8 @@ record!(
         max_concurrent_streams: u32 = "MaxConcurrentStreams" | "max_concurrent_streams" omit,
         idle_timeout: Span = "IdleTimeout" | "idle_timeout" omit,
         max_connection_duration: Span = "MaxConnectionDuration" | "max_connection_duration" omit,
-        /// Whether an unset `MaxConnections`, `MaxPendingRequests`, `MaxConcurrentRequests` or `MaxRetries` means unlimited instead of
-        /// Envoy's default.
+        /// Whether an unset `MaxConnections`, `MaxPendingRequests`,
+        /// `MaxConcurrentRequests` or `MaxRetries` means unlimited instead of Envoy's default.
         unlimited: bool = "Unlimited" omit,
     }
 );

@@ -1,5 +1,5 @@
-//! Formats 1 to 3 have no field for a keyring response's partition. It is sent as an extra entry among the per-member messages, which older
-//! agents forward unchanged.
+//! Formats 1 to 3 have no field for a keyring response's partition.
+//! It is sent as an extra entry among the per-member messages, which older agents forward unchanged.
 
 use crate::{
     Str,

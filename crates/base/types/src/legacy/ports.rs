@@ -1,7 +1,7 @@
 //! Formats 1 to 3 store a named port as the tagged address `consul-port:POSITION:NAME`. The default port has the suffix `:default`.
 //!
-//! Agents of formats 1 and 2 return these addresses in API responses, so clients may write them back. Cluster peers also exchange ports in
-//! this form.
+//! Agents of formats 1 and 2 return these addresses in API responses, so clients may write them back.
+//! Cluster peers also exchange ports in this form.
 
 use crate::{
     Str,

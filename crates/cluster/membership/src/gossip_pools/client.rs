@@ -210,8 +210,8 @@ impl PartitionClient {
         }
     }
 
-    /// Moves from the default pool to the partition's pool if all servers support that. Returns whether this client is now where it
-    /// belongs.
+    /// Moves from the default pool to the partition's pool if all servers support that.
+    /// Returns whether this client is now where it belongs.
     async fn settle(&self) -> bool {
         let Some(pool) = self.default_pool() else { return self.is_served() };
         copy_keys(&pool, &self.own).await;

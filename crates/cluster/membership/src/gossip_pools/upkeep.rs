@@ -28,8 +28,8 @@ use types::{
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// Timeout of a request to another server.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the default pool keeps a client that has moved to its partition's pool. If it were removed sooner, gossip still in flight would
-/// revive the member.
+/// How long the default pool keeps a client that has moved to its partition's pool.
+/// If it were removed sooner, gossip still in flight would revive the member.
 const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
 /// The membership data from the default gossip pool that is needed to maintain the per-partition pools.

@@ -163,8 +163,8 @@ fn peer_meta(connect: &[u8], trust_domain: &str) -> Result<PeerMeta, Refusal> {
             2 if meta.spiffe_ids.len() == SPIFFE_IDS_MAX => {
                 return Err(Refusal::Limit("SPIFFE IDs", SPIFFE_IDS_MAX));
             }
-            // Skip SPIFFE IDs with an empty datacenter, which match no certificate. Consul sends them for a TCP service that fails over to
-            // a peer.
+            // Skip SPIFFE IDs with an empty datacenter, which match no certificate.
+            // Consul sends them for a TCP service that fails over to a peer.
             2 if value.text()?.contains("/dc//svc/") => {}
             2 => {
                 let id = value.text()?;

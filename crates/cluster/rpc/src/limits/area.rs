@@ -9,8 +9,8 @@ use types::{
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "other requests count in `Internal`")]
 impl Body {
-    /// Returns the API area whose rate limit applies, or `None` if exempt. Operator endpoints are exempt, as they are needed most during a
-    /// flood.
+    /// Returns the API area whose rate limit applies, or `None` if exempt.
+    /// Operator endpoints are exempt, as they are needed most during a flood.
     pub(crate) fn area(&self) -> Option<RequestArea> {
         Some(match self {
             Self::Query { query, .. } => return of_query(query),

@@ -13,8 +13,8 @@ use types::{
     entry::{Decimal, RequestArea, RequestLimit, RequestRates},
 };
 
-/// Maximum number of token buckets per table. Each limit entry has three tables, keyed by ACL token, TCP source address and UDP source
-/// address.
+/// Maximum number of token buckets per table.
+/// Each limit entry has three tables, keyed by ACL token, TCP source address and UDP source address.
 const BUCKETS_MAX: usize = 32_768;
 /// Capacity of the overflow table, which takes new clients while the main table is full. It is cleared when it fills up.
 const OVERFLOW_MAX: usize = 4096;

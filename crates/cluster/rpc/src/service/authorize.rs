@@ -95,13 +95,13 @@ impl Service {
         }
         let done = store.bootstrapped_at();
         if done == 0 && server.initial_management {
-            // The leader is about to store the configured management token. Return `NoLeader`, so that the caller retries and finds ACLs
-            // bootstrapped.
+            // The leader is about to store the configured management token.
+            // Return `NoLeader`, so that the caller retries and finds ACLs bootstrapped.
             return Err(RequestError::NoLeader);
         }
         match self.server_tasks.get().and_then(|tasks| tasks.take_reset_index(done)) {
-            // Reject a repeated bootstrap before proposing it. Otherwise it could succeed if a snapshot restore were applied just before
-            // it.
+            // Reject a repeated bootstrap before proposing it.
+            // Otherwise it could succeed if a snapshot restore were applied just before it.
             None if done > 0 => Err(RequestError::Refused(Str::from(bootstrap_closed(done)))),
             reset => Ok(reset),
         }

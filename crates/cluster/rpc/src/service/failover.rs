@@ -1,8 +1,8 @@
 //! Moves blocking queries away from a server that has stopped, become unresponsive or lost its leader.
 //!
 //! A blocked query produces no traffic, so the agent periodically asks each server with blocked queries whether it has a leader. The
-//! queries of a server without a leader move to a server that has one. While no server has a leader, queries do not move, and stale queries
-//! keep waiting.
+//! queries of a server without a leader move to a server that has one.
+//! While no server has a leader, queries do not move, and stale queries keep waiting.
 
 use super::{Service, freshness::CUT_OFF_AFTER};
 use crate::{
@@ -83,8 +83,8 @@ impl Forwarded {
         };
         self.replaced = answer.is_none();
         if matches!(&answer, Some(Ok(Response::Query(found))) if found.meta.last_contact > CUT_OFF_AFTER) {
-            // The responding server is cut off from its leader. Schedule a leader check of it, so that later reads can move to a fresher
-            // server.
+            // The responding server is cut off from its leader.
+            // Schedule a leader check of it, so that later reads can move to a fresher server.
             drop(servers.monitor(server));
         }
         answer.unwrap_or(Err(RequestError::NotLeader))

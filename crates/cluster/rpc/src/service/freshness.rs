@@ -60,8 +60,8 @@ impl Service {
         } else {
             return false;
         };
-        // A non-stale request from another datacenter waits for a leader instead of being rejected, because its sender retries only a few
-        // times.
+        // A non-stale request from another datacenter waits for a leader instead of being rejected,
+        // because its sender retries only a few times.
         (stale || envelope.datacenter.is_none())
             && self.lacks_state_for(server, &envelope.token)
             && self.is_own(envelope.datacenter.as_deref())

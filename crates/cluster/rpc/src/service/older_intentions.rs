@@ -27,8 +27,8 @@ impl Inlining {
             Query::Intentions { tenancy, about, .. } if *about != IntentionsAbout::Any => {
                 Some(Self::Into(tenancy.clone()))
             }
-            // Also rewrite reads of a namespace's `*` entry, because agents of format 1 authorize connections by reading individual
-            // entries.
+            // Also rewrite reads of a namespace's `*` entry,
+            // because agents of format 1 authorize connections by reading individual entries.
             Query::ConfigEntry { tenancy, kind: EntryKind::ServiceIntentions, name }
                 if name == ANY && tenancy.namespace() != ANY =>
             {

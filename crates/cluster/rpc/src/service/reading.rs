@@ -176,8 +176,8 @@ impl Service {
         let now = Instant::now();
         let (mut hold, deadline) = (now + self.config.hold, now + self.wait(options));
         if options.consistency == Consistency::Stale && !server.has_state() {
-            // Let this server's internal watches wait longer for the initial state. After a timeout they would back off and see the state
-            // late.
+            // Let this server's internal watches wait longer for the initial state.
+            // After a timeout they would back off and see the state late.
             hold +=
                 options.max_wait.filter(|_| options.token == *self.access.own_token()).unwrap_or_default();
         }
@@ -214,8 +214,8 @@ impl Service {
             let until = if options.max_stale.is_some() { hold } else { hold.max(deadline) };
             Box::pin(self.await_index(server, query, until)).await;
         }
-        // This callback confirms that the state is fresh. A blocked query can wait through a leader change, because only committed entries
-        // are applied.
+        // This callback confirms that the state is fresh.
+        // A blocked query can wait through a leader change, because only committed entries are applied.
         let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
             Box::pin(async move {
                 if server.answers_stale(options) {
@@ -240,8 +240,8 @@ impl Service {
         };
         let give_up = async {
             sleep(LAG_TIMEOUT).await;
-            // Before sending a full listing, wait for a leader to confirm that this state is current. A stale one would revive failed
-            // instances.
+            // Before sending a full listing, wait for a leader to confirm that this state is current.
+            // A stale one would revive failed instances.
             if query.relist {
                 let _ = timeout_at(until, self.await_confirmation(server, until)).await;
             }

@@ -80,8 +80,8 @@ impl Service {
             }
             match self.resolve(token, Consistency::Stale).await {
                 found @ (Ok(_) | Err(RequestError::PermissionDenied(_))) => found,
-                // The servers are up, so do not apply the down policy. Otherwise a client could gain its permissions by flooding the
-                // servers.
+                // The servers are up, so do not apply the down policy.
+                // Otherwise a client could gain its permissions by flooding the servers.
                 Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
                     let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
                     cached.map(|(caller, _)| caller).ok_or(error)

@@ -89,8 +89,8 @@ pub fn session(body: &[u8]) -> Result<SessionRequest, DecodeError> {
     }
     let names_checks = node_checks.is_some() || checks.is_some();
     let (node_checks, checks) = (node_checks.flatten(), checks.flatten());
-    // `Checks` is the legacy form of `NodeChecks`. A non-empty `Checks` adds to the default `serfHealth` check, and an empty one removes
-    // it.
+    // `Checks` is the legacy form of `NodeChecks`.
+    // A non-empty `Checks` adds to the default `serfHealth` check, and an empty one removes it.
     let has_default = node_checks.is_none() && !checks.as_ref().is_some_and(Vec::is_empty);
     let checks = checks.unwrap_or_default();
     let serf_is_optional = has_default && names_checks && !checks.iter().any(|id| id == SERF_HEALTH);

@@ -125,8 +125,8 @@ async fn receive(
             }
             Ok(Some(Ok(frame))) => frame,
         };
-        // Ignore a send error, which means that the unpacker has found corruption. Keep reading the body, so that the client gets the error
-        // response.
+        // Ignore a send error, which means that the unpacker has found corruption.
+        // Keep reading the body, so that the client gets the error response.
         if let Ok(data) = frame.into_data() {
             let _broken = body_chunks.send(data).await;
         }

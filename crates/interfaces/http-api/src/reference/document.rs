@@ -116,8 +116,8 @@ fn components(sources: &Sources, paths: &Value) -> Value {
     });
     for member in common.parameters.members() {
         out["parameters"][member.name] = parameter(member, false);
-        // Give the parameter another Go name if a schema has the same name, because oapi-codegen generates a type for each and fails on
-        // duplicates.
+        // Give the parameter another Go name if a schema has the same name,
+        // because oapi-codegen generates a type for each and fails on duplicates.
         let mut schemas = out["schemas"].as_object().into_iter().flat_map(Map::keys);
         if let Some(name) = schemas.find(|name| name.eq_ignore_ascii_case(member.name)).cloned() {
             out["parameters"][member.name]["x-go-name"] = json!(format!("{name}Param"));

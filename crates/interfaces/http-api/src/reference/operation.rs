@@ -98,8 +98,8 @@ impl<'a> Operation<'a> {
             Blocking::Hash => names.extend(["hash", "wait"]),
         }
         if self.meta().is_some() {
-            // Document the `watch` parameter only for ordinary index-based blocking queries, because only those can be streamed as
-            // server-sent events.
+            // Document the `watch` parameter only for ordinary index-based blocking queries,
+            // because only those can be streamed as server-sent events.
             names.extend(
                 (self.described.blocking.is_none() && self.blocking() == Blocking::Index).then_some("watch"),
             );

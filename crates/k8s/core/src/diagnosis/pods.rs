@@ -187,8 +187,8 @@ impl<'a> Diagnoser<'a> {
     /// Whether a mesh pod belongs to this release, and not to another one in the cluster.
     pub fn is_in_scope(&self, pod: &Pod) -> bool {
         let Install { namespace, servers, partition, .. } = self.install;
-        // A pod whose sidecar uses this release's servers also counts, because its namespace may have been put on the deny list after
-        // injection.
+        // A pod whose sidecar uses this release's servers also counts,
+        // because its namespace may have been put on the deny list after injection.
         let is_own = |own: Settings| own.servers.hosts == servers.hosts && own.partition == *partition;
         names(pod).0 == namespace || self.may_opt_in(pod) || settings(pod).any(is_own)
     }

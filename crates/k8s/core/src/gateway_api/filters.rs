@@ -339,8 +339,8 @@ impl<'a> Filters<'a> {
         self.timeouts.request_timeout.get_or_insert(NO_TIMEOUT);
     }
 
-    /// Adds a placeholder header condition to `original` for each one that the filters add, so that they count towards the match's
-    /// precedence.
+    /// Adds a placeholder header condition to `original` for each one that the filters add,
+    /// so that they count towards the match's precedence.
     pub(super) fn rank(&self, original: &mut HttpMatch) {
         original.headers.extend(self.without_headers.iter().map(|_| HttpNamedMatch::default()));
     }

@@ -230,8 +230,8 @@ impl<'a> Gateway<'a> {
                 (pending, workload::build(self, config, desired).err())
             }
         };
-        // `is_serving` ignores a pending rollout, so that a new certificate in one ListenerSet does not change the status of other
-        // ListenerSets.
+        // `is_serving` ignores a pending rollout,
+        // so that a new certificate in one ListenerSet does not change the status of other ListenerSets.
         let is_serving = pending.is_none() && unready.is_none();
         let rollout = workload::pending_rollout(self, desired.snapshot);
         let not_programmed = pending.as_ref().or(unready.as_ref()).or(rollout.as_ref());

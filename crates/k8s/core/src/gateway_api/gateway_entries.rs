@@ -92,8 +92,8 @@ impl Gateway<'_> {
         }
     }
 
-    /// Builds an extra listener without routes for each hostname. The gateway uses these to check a request's host against the connection's
-    /// SNI.
+    /// Builds an extra listener without routes for each hostname.
+    /// The gateway uses these to check a request's host against the connection's SNI.
     fn by_hostname(&self, group: &[&Listener<'_>], desired: &Desired<'_>) -> Vec<ApiGatewayListener> {
         let is_enabled = self.config.as_ref().is_ok_and(|config| config.detects_misdirected_requests);
         if !is_enabled || group.len() < 2 || group[0].spec.protocol != Protocol::Https {

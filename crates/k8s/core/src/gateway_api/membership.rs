@@ -92,8 +92,8 @@ impl<'a> Membership<'a> {
         self.release.mesh_namespaces.injects(namespace, label, annotation)
     }
 
-    /// Whether the endpoint's pod, if any, is known. The EndpointSlice watch may be ahead of the pod watch, and an unknown pod may be in
-    /// the mesh.
+    /// Whether the endpoint's pod, if any, is known.
+    /// The EndpointSlice watch may be ahead of the pod watch, and an unknown pod may be in the mesh.
     fn is_identified(&self, endpoint: &Endpoint) -> bool {
         !endpoint.is_pod || self.pods_at(endpoint.address).next().is_some()
     }

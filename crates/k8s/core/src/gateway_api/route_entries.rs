@@ -90,8 +90,8 @@ impl<'a> Route<'a> {
             return Ok(());
         }
         desired.backends.policies.used_by(gateway.key, &self.rules.services);
-        // Put the route's creation time in the entry name. The servers break ties between equal matches by name, and the oldest route must
-        // win.
+        // Put the route's creation time in the entry name.
+        // The servers break ties between equal matches by name, and the oldest route must win.
         let created = self.object.metadata.creation_timestamp.replace(|c: char| !c.is_ascii_digit(), "");
         let kind = if self.key.kind == Kind::GRPCRoute { "_grpc" } else { "" };
         let name =

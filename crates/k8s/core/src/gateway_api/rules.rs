@@ -148,8 +148,8 @@ impl Translator<'_, '_> {
         if rule_count > 1 || services.len() > 1 {
             return Err(format!("a {} can have only one rule with one backend", self.route.kind));
         }
-        // Give a TLSRoute without valid backends a placeholder backend. Otherwise a route with a broader hostname would get its
-        // connections.
+        // Give a TLSRoute without valid backends a placeholder backend.
+        // Otherwise a route with a broader hostname would get its connections.
         if services.is_empty() && self.route.kind == Kind::TLSRoute {
             services.push(self.invalid_backend());
         }

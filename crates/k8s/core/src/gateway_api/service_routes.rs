@@ -93,8 +93,8 @@ pub(super) fn attach<'a>(desired: &mut Desired<'a>) -> Reports<'a> {
             else {
                 continue;
             };
-            // Reject a Service whose router already belongs to another Service. Without namespace mirroring, two Services can have the same
-            // mesh name.
+            // Reject a Service whose router already belongs to another Service.
+            // Without namespace mirroring, two Services can have the same mesh name.
             let rival = parents.get(&router_of(release, &service)).filter(|parent| parent.key != service);
             let outcome = match rival {
                 Some(rival) => Err(Problem::new("Conflicted", format!("{} has an older route", rival.key))),

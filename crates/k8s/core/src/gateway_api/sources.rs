@@ -84,8 +84,8 @@ impl<'a> Sources<'a> {
         hold.filter(|_| !keys().any(|key| self.is_missing(&key)))
     }
 
-    /// Whether the CRD of `kind` may have been deleted since the time `created`. Without a time, returns whether the CRD may be missing
-    /// now.
+    /// Whether the CRD of `kind` may have been deleted since the time `created`.
+    /// Without a time, returns whether the CRD may be missing now.
     fn is_lost(&mut self, kind: Kind, created: Option<&str>) -> bool {
         if !self.snapshot.served.contains(&kind) {
             return true;

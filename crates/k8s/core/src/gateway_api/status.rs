@@ -63,8 +63,8 @@ impl Condition {
         ]
     }
 
-    /// Builds the `Accepted` condition. It is false if `refused` is set. Otherwise it is true, with the reason and message of `in_part`, if
-    /// any.
+    /// Builds the `Accepted` condition. It is false if `refused` is set.
+    /// Otherwise it is true, with the reason and message of `in_part`, if any.
     pub(super) fn accepted(refused: Option<&Problem>, in_part: Option<&Problem>) -> Self {
         match (refused, in_part) {
             (None, Some(problem)) => Self::new("Accepted", true, problem.reason, &problem.message),

@@ -89,8 +89,8 @@ impl World {
         self.snapshot.objects.get_mut(&key(kind, path)).unwrap()
     }
 
-    /// Plans and applies changes until a plan is empty. The time advances each round, so a status that depends on the time fails to
-    /// converge.
+    /// Plans and applies changes until a plan is empty.
+    /// The time advances each round, so a status that depends on the time fails to converge.
     fn settle(&mut self) {
         for round in 0..4 {
             let Plan { changes, statuses, .. } = plan(&self.release, &self.snapshot, &format!("t{round}"));

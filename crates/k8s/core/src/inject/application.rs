@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
-/// The sidecar's environment variable that stores [`Adapted`]. It is not an annotation, because older injectors warn about unknown
-/// annotations.
+/// The sidecar's environment variable that stores [`Adapted`].
+/// It is not an annotation, because older injectors warn about unknown annotations.
 const ADAPTED_VARIABLE: &str = "PRAETOR_INJECTOR";
 pub(super) const DEFAULT_GRACE_SECONDS: i64 = 30;
 

@@ -102,8 +102,8 @@ fn add_listeners(new: Listeners, mut settings: Settings, pod: &mut Pod) -> Resul
     Ok(())
 }
 
-/// Moves the redirection init container to the end. Without a native sidecar, no proxy runs yet, so init containers after it would have no
-/// network.
+/// Moves the redirection init container to the end.
+/// Without a native sidecar, no proxy runs yet, so init containers after it would have no network.
 fn redirect_last(spec: &mut PodSpec) -> Result<Option<PatchOperation>, Refusal> {
     let list = spec.init_containers.as_deref_mut().unwrap_or_default();
     let last = list.len().saturating_sub(1);

@@ -220,8 +220,8 @@ fn is_own_node(cluster: &Cluster, node: &str) -> bool {
 #[derive(Debug, Default)]
 pub struct Ledger {
     pub(super) entries: BTreeMap<Str, Entry>,
-    /// The UID of the pod that owns each row. A recreated StatefulSet pod takes over its predecessor's rows, which must survive the
-    /// predecessor's removal.
+    /// The UID of the pod that owns each row.
+    /// A recreated StatefulSet pod takes over its predecessor's rows, which must survive the predecessor's removal.
     owners: BTreeMap<RowKey, Str>,
     refused: Refusals,
 }

@@ -6,8 +6,8 @@ use super::{
 };
 use types::Str;
 
-/// Picks the pod's primary Service from the Services that select it. The primary Service's cluster IP and name represent the pod in the
-/// mesh.
+/// Picks the pod's primary Service from the Services that select it.
+/// The primary Service's cluster IP and name represent the pod in the mesh.
 pub(super) fn primary<'a>(
     pod: &Workload,
     name: Option<&Str>,

@@ -73,8 +73,8 @@ pub struct Registration {
 impl Cluster {
     /// Returns a pod's registration, or `None` if the pod is deleted, finished or has no address.
     ///
-    /// `registered_as` is the pod's current service name. The name never changes, because the pod's certificate and open connections use
-    /// it.
+    /// `registered_as` is the pod's current service name.
+    /// The name never changes, because the pod's certificate and open connections use it.
     ///
     /// # Errors
     /// The pod cannot be registered.

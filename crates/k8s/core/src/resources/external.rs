@@ -257,8 +257,8 @@ struct NamespaceRules<'a> {
 
 /// Builds JSON ACL rules that let a terminating gateway represent each linked service that has a `Registration`.
 ///
-/// A link without a `Registration` grants nothing. Otherwise, anyone who can create a TerminatingGateway in some namespace could
-/// impersonate any service.
+/// A link without a `Registration` grants nothing.
+/// Otherwise, anyone who can create a TerminatingGateway in some namespace could impersonate any service.
 pub fn gateway_rules(
     gateway: &Gateway,
     registrations: &[&Registration],

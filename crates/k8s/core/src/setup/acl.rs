@@ -32,8 +32,8 @@ pub struct Acls {
     pub namespaces_enabled: bool,
     /// How the Kubernetes namespaces of mesh pods map to Consul namespaces.
     pub namespaces: NamespaceMapping,
-    /// Whether the anonymous token may discover services. Calls from other datacenters need this, because a local token counts as anonymous
-    /// there.
+    /// Whether the anonymous token may discover services.
+    /// Calls from other datacenters need this, because a local token counts as anonymous there.
     pub anonymous_read: bool,
     /// The address at which the local servers reach the Kubernetes API server.
     pub kubernetes_host: String,

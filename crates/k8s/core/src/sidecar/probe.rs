@@ -44,8 +44,8 @@ impl Probe {
 
     /// Builds an `Expose.Paths` entry that makes Envoy serve this probe's listener port, for a sidecar that is too old to run probes.
     ///
-    /// With that fallback, a TCP probe tests the proxy instead of the application, and an HTTPS probe fails. Older injectors behaved the
-    /// same way.
+    /// With that fallback, a TCP probe tests the proxy instead of the application, and an HTTPS probe fails.
+    /// Older injectors behaved the same way.
     pub fn exposed_path(&self, ready_port: u16) -> Option<Value> {
         let port = match &self.http {
             Some(http) if http.tls => return None,

@@ -34,8 +34,8 @@ pub(super) enum Port<'a> {
 
 /// One address of a Service.
 pub(super) struct Target<'a> {
-    /// The address that the instance ID is derived from. For a NodePort Service it is the pod's address, because several pods can share a
-    /// node.
+    /// The address that the instance ID is derived from.
+    /// For a NodePort Service it is the pod's address, because several pods can share a node.
     pub(super) identity: &'a str,
     pub(super) address: &'a str,
     pub(super) port: u16,
@@ -171,8 +171,8 @@ fn endpoints<'a>(slices: &[&'a EndpointSlice], spec: &ServiceSpec, port: Port<'_
         for endpoint in &slice.endpoints {
             let Some(address) = endpoint.addresses.first() else { continue };
             let ready = endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true);
-            // If an address appears twice, prefer the ready endpoint. This happens briefly when it moves between slices or a new pod reuses
-            // it.
+            // If an address appears twice, prefer the ready endpoint.
+            // This happens briefly when it moves between slices or a new pod reuses it.
             if ready || !targets.contains_key(address.as_str()) {
                 let target =
                     Target { identity: address, address, port, ready: Some(ready), endpoint: Some(endpoint) };

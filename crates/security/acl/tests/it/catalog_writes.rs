@@ -200,8 +200,8 @@ fn submit(store: &Store, caller: &Caller, mut command: Command) -> Option<Store>
     Some(after)
 }
 
-/// Returns the changed rows that the caller may not write. With `node:write`, the caller may also remove a node's rows, or move them to
-/// another writable node.
+/// Returns the changed rows that the caller may not write.
+/// With `node:write`, the caller may also remove a node's rows, or move them to another writable node.
 fn violations(caller: &Caller, before: &BTreeMap<String, Row>, after: &BTreeMap<String, Row>) -> Vec<Row> {
     let writes_node =
         |row: &Row| caller.may(Resource::Node, Level::Write, &row.tenancy.node_scope(), &row.node);

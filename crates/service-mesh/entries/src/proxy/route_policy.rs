@@ -74,8 +74,8 @@ pub struct Context {
     pub rewrites_prefix: bool,
     /// The route has a retry condition.
     pub retries: bool,
-    /// Whether the route is in a `service-router` and targets that router's own service. Only such a route can inject a fault in the
-    /// destination's sidecar.
+    /// Whether the route is in a `service-router` and targets that router's own service.
+    /// Only such a route can inject a fault in the destination's sidecar.
     pub stays_in_service: bool,
 }
 

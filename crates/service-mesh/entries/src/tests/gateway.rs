@@ -355,8 +355,8 @@ fn policies_of_api_gateways() {
         assert!(found.starts_with(start), "{value}: {found}");
     }
     read(&rule(json!({"Filters": respond}))).unwrap();
-    // An empty `JWT` block, which Consul's clients send, must not raise the entry's storage format. Otherwise older servers could not store
-    // the entry.
+    // An empty `JWT` block, which Consul's clients send, must not raise the entry's storage format.
+    // Otherwise older servers could not store the entry.
     assert_eq!(read(&of_service(json!({"JWT": {}}))).unwrap().format(), 1);
 }
 

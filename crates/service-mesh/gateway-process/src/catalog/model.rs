@@ -122,8 +122,8 @@ impl Model {
 
     /// Whether every query has had a response, so that a name without a route is known not to exist.
     ///
-    /// An error counts as a response. Otherwise a long-failing trust domain query would hold up the routes to servers, which do not need
-    /// it.
+    /// An error counts as a response.
+    /// Otherwise a long-failing trust domain query would hold up the routes to servers, which do not need it.
     pub fn complete(&self) -> bool {
         let known = |read: &Read| match read {
             Read::Endpoints(of) => self.endpoints.contains_key(of),

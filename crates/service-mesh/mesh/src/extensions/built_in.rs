@@ -38,8 +38,8 @@ impl Extensions {
         each.collect()
     }
 
-    /// Adds the `ext-authz` filters that apply to `listener` to one of its filter chains. If a filter cannot be inserted, returns the name
-    /// of its extension.
+    /// Adds the `ext-authz` filters that apply to `listener` to one of its filter chains.
+    /// If a filter cannot be inserted, returns the name of its extension.
     pub(crate) fn add_authorizers(
         &self,
         listener: &str,
@@ -102,8 +102,8 @@ impl Extensions {
         self.list.iter().any(|e| !e.is_optional() && e.effect != Ok(Change::Nothing))
     }
 
-    /// Returns the extensions that the built-in proxy skips because they do not control access. Fault extensions are among them unless
-    /// `injects_faults` is set.
+    /// Returns the extensions that the built-in proxy skips because they do not control access.
+    /// Fault extensions are among them unless `injects_faults` is set.
     pub(crate) fn ignored(&self, injects_faults: bool) -> impl Iterator<Item = &str> {
         let is_ignored = move |e: &&Extension| match e.effect {
             Ok(Change::Nothing) => false,

@@ -110,8 +110,8 @@ fn trust_hops(chain: &mut Json, skipped: u32) {
     let filters = chain.get_mut("filters").and_then(Json::as_array_mut).into_iter().flatten();
     let settings = filters.filter_map(|filter| field(filter, "typed_config", "typedConfig")?.as_object_mut());
     for manager in settings.filter(|settings| settings.contains_key("http_filters")) {
-        // Add one hop if `use_remote_address` is set. Envoy then counts hops from the connection's address, not from the last
-        // `X-Forwarded-For` entry.
+        // Add one hop if `use_remote_address` is set.
+        // Envoy then counts hops from the connection's address, not from the last `X-Forwarded-For` entry.
         let edge = ["use_remote_address", "useRemoteAddress"]
             .iter()
             .any(|key| manager.get(*key) == Some(&Json::Bool(true)));

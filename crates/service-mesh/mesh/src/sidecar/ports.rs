@@ -37,8 +37,8 @@ pub(super) struct Context<'a> {
     pub(super) listener: i64,
     /// Whether the `mesh` config entry sets `AllowEnablingPermissiveMutualTLS`.
     pub(super) allows_plaintext: bool,
-    /// Whether the public listener supports per-port settings. It does not if it is a custom listener, or for the older TCP-only built-in
-    /// proxy.
+    /// Whether the public listener supports per-port settings.
+    /// It does not if it is a custom listener, or for the older TCP-only built-in proxy.
     pub(super) is_generated: bool,
 }
 
@@ -76,8 +76,8 @@ impl Ports {
             }
             return out;
         }
-        // Accept mutual TLS on the application's other ports too, because a caller that dials an instance directly keeps the original
-        // destination port.
+        // Accept mutual TLS on the application's other ports too,
+        // because a caller that dials an instance directly keeps the original destination port.
         let secured = listed.iter().chain(out.named.keys()).filter(|port| Some(**port) != default);
         out.redirected.extend(secured.map(|port| (*port, Admission::MutualTls)));
         let admission = |guarded| if guarded { Admission::Plaintext } else { Admission::Open };

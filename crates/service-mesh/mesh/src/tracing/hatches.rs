@@ -1,5 +1,5 @@
-//! Applies tracing to Envoy's HTTP listeners, including custom ones. Escape hatches take precedence over the `Tracing` block of
-//! `proxy-defaults`.
+//! Applies tracing to Envoy's HTTP listeners, including custom ones.
+//! Escape hatches take precedence over the `Tracing` block of `proxy-defaults`.
 
 use crate::{
     input::Proxy,

@@ -11,8 +11,8 @@ use proxy_plan::{
 };
 use serde_json::{Value as Json, json};
 
-/// Envoy's overprovisioning factor, in percent. It is set very high, so that traffic stays in a priority group as long as the group has a
-/// healthy instance.
+/// Envoy's overprovisioning factor, in percent.
+/// It is set very high, so that traffic stays in a priority group as long as the group has a healthy instance.
 const OVERPROVISIONING: u32 = 100_000;
 
 /// Variations in how a cluster is encoded for Envoy. They do not affect where traffic goes.

@@ -21,8 +21,8 @@ use serde_json::{Value as Json, json};
 const HIDDEN_PARENT: &str = r"(?i).*(?:/|%2f|%5c)(?:\.|%2e){2}(?:(?:/|%2f|%5c|;|%3b).*)?";
 /// Matches a canonical authority: an IPv6 address or a host without a trailing dot, followed by an optional port.
 const PLAIN_AUTHORITY: &str = r"(?:[^:;%'\[\]]*[^:;%'.\[\]]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
-/// Headers in which Envoy tells the application about the original request. A client could forge them, because Envoy does not reliably
-/// strip them.
+/// Headers in which Envoy tells the application about the original request.
+/// A client could forge them, because Envoy does not reliably strip them.
 const ENVOY_HEADERS: [&str; 3] =
     ["x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address"];
 /// The HTTP/2 flow-control window for clients outside the mesh, in bytes.

@@ -159,8 +159,8 @@ fn allowed(request: Option<&Head>, changes: &OkResponse) -> Option<Allowed> {
 
 fn changed_target(head: &Head, changes: &OkResponse) -> Option<Target> {
     let set = changes.query_parameters_to_set.iter().map(|pair| (pair.key.as_str(), pair.value.as_str()));
-    // Compare parameter names after percent-decoding, as the application does, so that a client cannot keep a parameter by encoding its
-    // name differently.
+    // Compare parameter names after percent-decoding, as the application does,
+    // so that a client cannot keep a parameter by encoding its name differently.
     let is = |name: &str, other: &str| {
         percent_encoding::percent_decode_str(name).eq(percent_encoding::percent_decode_str(other))
     };

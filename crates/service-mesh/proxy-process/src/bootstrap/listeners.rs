@@ -21,8 +21,8 @@ pub(super) fn read(document: &Json, ignored: &mut Vec<String>) -> Result<Vec<Res
         let name = text(listener, "name");
         let chain = first(listener, "filter_chains");
         let manager = at(first(chain, "filters"), "typed_config");
-        // Accept only a listener that is exactly as generated. A user may have added a filter that restricts access, and conversion would
-        // lose it.
+        // Accept only a listener that is exactly as generated.
+        // A user may have added a filter that restricts access, and conversion would lose it.
         let is_unchanged = list(listener, "filter_chains").len() == 1
             && at(chain, "filter_chain_match").is_null()
             && list(manager, "http_filters").len() == 1;

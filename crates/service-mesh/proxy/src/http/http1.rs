@@ -178,8 +178,8 @@ impl Session<'_> {
         let exchange = Exchange::new(self.peer.clone(), !request.body().is_end_stream());
         self.peer.activity.lock().current = Arc::downgrade(&exchange);
         async move {
-            // Without a filter chain, the current configuration does not serve this connection. Close it silently, so that the client
-            // reconnects.
+            // Without a filter chain, the current configuration does not serve this connection.
+            // Close it silently, so that the client reconnects.
             exchange.chain.as_ref().ok_or(io::Error::from(io::ErrorKind::ConnectionAborted))?;
             let mut response = request::handle(&exchange, request.map(Source::Http1)).await;
             let ends_by_closing = is_http10

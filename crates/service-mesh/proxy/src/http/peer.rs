@@ -26,8 +26,8 @@ use std::{
 use tokio::{sync::watch, time::Sleep};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The idle timeout during a drain. It gives an active client time to send one more request, whose response tells it to close the
-/// connection.
+/// The idle timeout during a drain.
+/// It gives an active client time to send one more request, whose response tells it to close the connection.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for receiving a request head at a sidecar.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);

@@ -15,8 +15,8 @@ use std::{
 
 /// Largest request body that the built-in proxy retries or mirrors.
 pub(super) const REPLAY_BYTES_MAX: usize = 1 << 20;
-/// How much of a request body is buffered on routes without retries or mirrors. This allows a resend if the upstream refuses the request
-/// without processing it.
+/// How much of a request body is buffered on routes without retries or mirrors.
+/// This allows a resend if the upstream refuses the request without processing it.
 pub(super) const RESEND_BYTES: usize = 64 << 10;
 /// The overhead charged per recorded chunk, which bounds the number of tiny chunks.
 const CHUNK_OVERHEAD: usize = 64;
@@ -41,8 +41,8 @@ pub(crate) struct Recording {
     reserved: Reserved,
     /// How many more body bytes may be buffered for retries and mirrors.
     room: usize,
-    /// The bytes remaining according to `Content-Length`. At 0 the body is treated as ended, because hyper stops polling an HTTP/1 body at
-    /// that point.
+    /// The bytes remaining according to `Content-Length`.
+    /// At 0 the body is treated as ended, because hyper stops polling an HTTP/1 body at that point.
     promised: Option<u64>,
     /// Whether a chunk was forwarded without being recorded.
     has_gap: bool,

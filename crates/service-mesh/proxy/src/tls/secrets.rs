@@ -24,8 +24,8 @@ pub(crate) struct Secrets {
     named: Mutex<BTreeMap<Str, SecretValue>>,
     /// The last contents of each referenced file.
     files: Mutex<BTreeMap<Str, Result<Str, String>>>,
-    /// The last valid certificate of each secret or file. It stays in use during a rotation, while the certificate and its key do not match
-    /// yet.
+    /// The last valid certificate of each secret or file.
+    /// It stays in use during a rotation, while the certificate and its key do not match yet.
     usable: Mutex<HashMap<Str, Arc<CertifiedKey>>>,
     generation: AtomicU64,
     environment: Arc<Environment>,

@@ -53,8 +53,8 @@ pub(super) struct Http2 {
     settled: Arc<SetOnce<()>>,
     pub(super) streams: Gauge,
     responses: AtomicU64,
-    /// The value of `responses + 1` when a cancelled request last triggered a ping, or 0 if none has. It limits such pings to one per
-    /// response.
+    /// The value of `responses + 1` when a cancelled request last triggered a ping, or 0 if none has.
+    /// It limits such pings to one per response.
     ping_requested_at: AtomicU64,
     closed: AtomicBool,
     /// Wakes the task that sends pings.

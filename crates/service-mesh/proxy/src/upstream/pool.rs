@@ -185,8 +185,8 @@ impl Lease {
         }
     }
 
-    /// Returns an HTTP/1 connection to the pool after a complete response. If the request is still being sent, that happens once it is
-    /// complete.
+    /// Returns an HTTP/1 connection to the pool after a complete response.
+    /// If the request is still being sent, that happens once it is complete.
     pub(crate) fn release(mut self, common: &Arc<Common>) {
         let Some(Link::Http1(mut connection)) = self.link.take_if(|link| matches!(link, Link::Http1(_)))
         else {

@@ -100,8 +100,8 @@ async fn a_response_arrives_although_the_upstream_has_stopped_reading() {
     let mut served = upstream.accept().await.unwrap().0;
     served.read_u8().await.unwrap();
     socket2::SockRef::from(&served).shutdown(std::net::Shutdown::Read).unwrap();
-    // Send more than the stream's flow control window. Once capacity is available again, the proxy must have tried to write to the
-    // upstream.
+    // Send more than the stream's flow control window.
+    // Once capacity is available again, the proxy must have tried to write to the upstream.
     body.send_data(vec![0; 2 << 20].into(), false).unwrap();
     body.reserve_capacity(1);
     timeout(TIMEOUT, std::future::poll_fn(|cx| body.poll_capacity(cx))).await.unwrap();

@@ -68,8 +68,8 @@ impl Bucket {
             };
         }
         let ours = |object: &ObjectMeta| Some(stored(plan::id_of(object.location.filename()?)?, object));
-        // List only keys that start like a backup's name. An unrelated key such as `prefix//name` would make `object_store` fail the whole
-        // listing.
+        // List only keys that start like a backup's name.
+        // An unrelated key such as `prefix//name` would make `object_store` fail the whole listing.
         let prefix = self.path.clone().join(plan::NAME_PREFIX);
         let (mut all, mut page_token) = (Vec::new(), None);
         loop {

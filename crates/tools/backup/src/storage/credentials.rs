@@ -1,5 +1,5 @@
-//! Credential sources that `object_store` does not support: AWS profiles and roles, and Google's identity federation and service account
-//! impersonation.
+//! Credential sources that `object_store` does not support: AWS profiles and roles,
+//! and Google's identity federation and service account impersonation.
 
 use cloud_credentials::aws::{AwsSource, aws_credentials};
 use object_store::{

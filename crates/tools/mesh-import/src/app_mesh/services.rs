@@ -52,8 +52,8 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, nodes: &Nodes<'a>, names: &mut S
     let mut all = read(cx, &directory, nodes);
     name(cx, &mut all, nodes, names);
     all.iter_mut().for_each(|service| settle_protocol(cx, service, nodes));
-    // Find the services that are the target of some route. Such a service must not get a splitter or redirect, which would also divert that
-    // route's traffic.
+    // Find the services that are the target of some route.
+    // Such a service must not get a splitter or redirect, which would also divert that route's traffic.
     let mut shared = HashSet::new();
     for service in &all {
         for route in &service.routes {

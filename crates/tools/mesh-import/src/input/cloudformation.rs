@@ -221,8 +221,8 @@ impl Found<'_> {
         };
         let (group, body) = match outcome {
             Ok(body) => (AWS_CLI, body),
-            // Convert an unresolved Mesh with default settings. That is safe, because its only restriction, the egress filter, drops
-            // traffic by default.
+            // Convert an unresolved Mesh with default settings.
+            // That is safe, because its only restriction, the egress filter, drops traffic by default.
             Err(gap) if kind == "Mesh" => {
                 replaced = vec![(gap, "it counts as a mesh that drops egress")];
                 (AWS_CLI, Value::Absent)

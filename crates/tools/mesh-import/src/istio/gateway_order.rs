@@ -1,8 +1,8 @@
 //! Preserves Istio's route order at an API gateway.
 //!
 //! Istio tries routes in order, while an API gateway tries the most specific match first. Where possible, extra matches make the two orders
-//! agree. Otherwise every rule of the gateway gets a priority. Extra matches are preferred because they also work with Gateway API objects
-//! and earlier releases.
+//! agree. Otherwise every rule of the gateway gets a priority.
+//! Extra matches are preferred because they also work with Gateway API objects and earlier releases.
 
 use super::{
     Converter,
@@ -79,8 +79,8 @@ fn gateway_order(route: &Route<'_>) -> impl Ord + use<> {
 
 /// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices.
 ///
-/// Returns false for a blocking route that matches everything only because its conditions could not be converted. Such a route must keep
-/// its position.
+/// Returns false for a blocking route that matches everything only because its conditions could not be converted.
+/// Such a route must keep its position.
 fn is_catch_all(route: &Route<'_>) -> bool {
     let http = &route.http;
     matches!(path_of(http), ("prefix", "/") | ("regex", ".*"))

@@ -75,8 +75,8 @@ impl<'a> Converter<'_, 'a> {
         }
         let covered = self.covered(&policies);
         let plaintext = covered.into_iter().filter(|service| self.write_modes(service, &policies)).collect();
-        // Use mesh-wide permissive mode only if nothing restricts access, because permissive mode in `proxy-defaults` lets plaintext
-        // callers bypass intentions.
+        // Use mesh-wide permissive mode only if nothing restricts access,
+        // because permissive mode in `proxy-defaults` lets plaintext callers bypass intentions.
         let all = || policies.iter().flat_map(|(_, policies)| policies).map(|(policy, _)| policy);
         let is_open = !guarded
             && self.cx.objects(SECURITY, "AuthorizationPolicy").is_empty()

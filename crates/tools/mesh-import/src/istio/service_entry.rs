@@ -61,8 +61,8 @@ impl<'a> Converter<'_, 'a> {
                 let Some(host) = field.str() else { continue };
                 if let Some(service) = self.cluster_service(host, object) {
                     let text = format!("the Service {service} has this name and takes precedence");
-                    // If the Service is in another namespace, report a difference, because Istio may prefer a ServiceEntry in the caller's
-                    // namespace.
+                    // If the Service is in another namespace, report a difference,
+                    // because Istio may prefer a ServiceEntry in the caller's namespace.
                     if service.namespace == object.namespace {
                         field.ignored(text);
                     } else {
@@ -87,8 +87,8 @@ impl<'a> Converter<'_, 'a> {
         self.cx.host(host, &entry.namespace).filter(|name| self.cx.cluster.services.contains_key(name))
     }
 
-    /// Returns the destination name for each port. Names of Kubernetes Services are avoided, because a Service with the same name would get
-    /// the ServiceEntry's policies.
+    /// Returns the destination name for each port.
+    /// Names of Kubernetes Services are avoided, because a Service with the same name would get the ServiceEntry's policies.
     fn port_names(&self, object: &'a Object) -> Vec<(Name, Field<'a>)> {
         let ports = object.spec().get("ports").items();
         let name = |port: &Field<'_>| {

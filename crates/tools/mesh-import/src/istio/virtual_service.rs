@@ -19,8 +19,8 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use types::entry::RouteCaller;
 
-/// The conditions of a match that choose where a route applies (gateways, calling workloads and port), as opposed to which requests it
-/// matches.
+/// The conditions of a match that choose where a route applies (gateways,
+/// calling workloads and port), as opposed to which requests it matches.
 #[derive(Clone, Default)]
 pub(super) struct Audience<'a> {
     port: Option<(u32, Field<'a>)>,

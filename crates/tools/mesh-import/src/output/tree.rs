@@ -20,8 +20,8 @@ const NANOSECONDS: [&str; 9] = [
     "BaseInterval",
     "MaxInterval",
 ];
-/// Fields that the API prints even when they are unset. In any other field, 0, `false` or `{}` was set on purpose, as in `MutualTLS =
-/// false`.
+/// Fields that the API prints even when they are unset.
+/// In any other field, 0, `false` or `{}` was set on purpose, as in `MutualTLS = false`.
 const ALWAYS_SHOWN: [&str; 17] = [
     "AccessLogs",
     "Expose",

@@ -242,8 +242,8 @@ impl Copier<'_> {
         let mut round = Round { watches, took: started.elapsed(), ..Round::default() };
         if let Some(followed) = self.followed.as_ref().filter(|_| group == Group::Kv) {
             round.age = followed.compared.elapsed();
-            // The pause before the next copy normally equals `took`. Skip it after a scheduled full comparison, because the next copy is
-            // incremental and cheap.
+            // The pause before the next copy normally equals `took`.
+            // Skip it after a scheduled full comparison, because the next copy is incremental and cheap.
             if is_scheduled {
                 round.took = Duration::ZERO;
             }

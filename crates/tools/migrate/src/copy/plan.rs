@@ -245,8 +245,8 @@ impl<'a> Planner<'a> {
         if dest.is_some() {
             return Ok(Some(Action::Update));
         }
-        // Check for another token with the same secret, which exists if both clusters were started with the same `initial_management`
-        // token.
+        // Check for another token with the same secret,
+        // which exists if both clusters were started with the same `initial_management` token.
         match context.tokens_by_secret.get(source.text("SecretID")).filter(|_| id.kind == Kind::Token) {
             Some((twin, object)) if GRANTS.iter().all(|key| object.body[key] == source.body[key]) => {
                 Err((Level::Skip, format!("the destination's own {twin} has the same secret and links")))

@@ -165,8 +165,8 @@ fn an_older_agent_deletes_the_last_export_resource() -> Result<()> {
     for consumers in [json!([]), json!([{ "peer": "west" }])] {
         let body = json!({ "data": { "services": ["db"], "consumers": consumers } });
         assert_eq!(client.call("PUT", RESOURCE, &body.to_string()).status, 200);
-        // Write the entry without its `exported-services` resource. The resource survives a current agent's write, but not an older
-        // agent's.
+        // Write the entry without its `exported-services` resource.
+        // The resource survives a current agent's write, but not an older agent's.
         for (format, status) in [(Some(FORMAT), 200), (None, 404)] {
             let command = Command::ConfigEntrySet {
                 entry: Box::new(without.clone()),

@@ -1,8 +1,8 @@
 //! Batched UDP I/O with `recvmmsg` and `sendmmsg`, which neither tokio nor our socket crates offer.
 //!
 //! The `unsafe` code is sound for three reasons. Every pointer and length passed to the kernel comes from a slice that outlives the call.
-//! The structures are plain data, for which all zeroes is a valid value. Returned lengths are clamped to the buffers before anything is
-//! read.
+//! The structures are plain data, for which all zeroes is a valid value.
+//! Returned lengths are clamped to the buffers before anything is read.
 #![expect(unsafe_code, reason = "recvmmsg, sendmmsg and one setsockopt, argued for above")]
 
 use super::{BATCH, PACKET_BYTES_MAX};

@@ -137,8 +137,8 @@ pub(super) async fn for_log(
         command = Command::Stamped { stamp, command: Box::new(command) };
     }
 
-    // Enable terminating gateway virtual IPs only if all servers also support the client's write, because a rejected write must change
-    // nothing.
+    // Enable terminating gateway virtual IPs only if all servers also support the client's write,
+    // because a rejected write must change nothing.
     let enables_vips = command.writes_terminating_gateway()
         && is_understood(Command::EnableGatewayVips.format().max(command.format()));
     let prerequisite = enables_vips.then(|| Box::new(Command::EnableGatewayVips));

@@ -13,8 +13,8 @@ use types::{
     record::{CheckServiceNode, ServiceKind},
 };
 
-/// Limits the work of finding calls that only a wildcard intention or the default policy implies: the most (source, destination) pairs
-/// examined.
+/// Limits the work of finding calls that only a wildcard intention or the default policy implies:
+/// the most (source, destination) pairs examined.
 const IMPLIED_PAIRS_MAX: usize = 2_500;
 
 /// The reason that a call is listed, ordered from strongest to weakest.

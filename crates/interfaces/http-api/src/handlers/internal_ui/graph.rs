@@ -55,8 +55,8 @@ impl Instance<'_> {
 }
 
 impl Graph<'_> {
-    /// Resolves the final destinations of each call. With `drawn`, also returns the JSON for drawing the graph: its nodes and their
-    /// annotations.
+    /// Resolves the final destinations of each call.
+    /// With `drawn`, also returns the JSON for drawing the graph: its nodes and their annotations.
     pub(super) fn build(&self, drawn: bool) -> (Vec<(Str, Leaf, CallReason)>, Option<Json>) {
         let index = EntryIndex::new(self.entries);
         let view = View::new(&index, self.tenancy);

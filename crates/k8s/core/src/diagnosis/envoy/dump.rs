@@ -30,8 +30,8 @@ pub(super) struct Dump {
     pub(super) configs: Entries<Part>,
 }
 
-/// A section of the config dump. Envoy writes one per resource type. The built-in proxy writes a single section, with the fields `plans`
-/// and `rejected`.
+/// A section of the config dump. Envoy writes one per resource type.
+/// The built-in proxy writes a single section, with the fields `plans` and `rejected`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Part {

@@ -30,8 +30,8 @@ impl Gateway<'_> {
             return UNRESOLVED.to_owned();
         }
         let (kind, namespace) = (route.kind(), route.tenancy.namespace());
-        // Put the TLS mode in the cluster's name. Otherwise, if Envoy rejected an update that enables TLS, it would keep using the old
-        // plaintext cluster.
+        // Put the TLS mode in the cluster's name.
+        // Otherwise, if Envoy rejected an update that enables TLS, it would keep using the old plaintext cluster.
         let scheme = if service.tls.is_some() { "external-tls" } else { "external" };
         let name = format!("{scheme}~{}~{kind}~{namespace}~{}", service.name, route.name);
         if out.has_cluster(&name) {

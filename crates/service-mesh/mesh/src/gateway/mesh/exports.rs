@@ -1,5 +1,5 @@
-//! Services that a mesh gateway offers to peers. TCP is passed through. For HTTP, the gateway terminates TLS and applies the service's
-//! routes.
+//! Services that a mesh gateway offers to peers. TCP is passed through.
+//! For HTTP, the gateway terminates TLS and applies the service's routes.
 
 use super::Gateway;
 use crate::{
@@ -86,8 +86,8 @@ impl Exports<'_> {
             let Node::Resolver(resolver) = node else { continue };
             let name = self.add_cluster(out, &chain, resolver, identity.as_ref()).to_ascii_lowercase();
             if identity.is_some() {
-                // Reject connections whose SNI is this cluster's name. Otherwise any client could reach the service with the gateway's
-                // identity.
+                // Reject connections whose SNI is this cluster's name.
+                // Otherwise any client could reach the service with the gateway's identity.
                 let closed =
                     FilterChain { matches: http::server_names([&name]), ..http::chain(Handler::Close) };
                 exported.insert(name, closed);

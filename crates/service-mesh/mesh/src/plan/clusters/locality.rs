@@ -81,8 +81,8 @@ pub(crate) fn reorders(policy: &FailoverPolicy) -> bool {
     policy.mode == "order-by-locality" || !policy.regions.is_empty()
 }
 
-/// Returns a failover target's sort key, based on its nearest instance. The regions in the policy's `Regions` sort in that order, before
-/// all others.
+/// Returns a failover target's sort key, based on its nearest instance.
+/// The regions in the policy's `Regions` sort in that order, before all others.
 ///
 /// With `order-by-locality`, the caller's zone and then its region sort first, unless `Regions` gives the caller's region a position.
 pub(crate) fn failover_distance(

@@ -34,8 +34,8 @@ impl Compiler<'_, '_> {
                 self.mirrors(route).into_iter().map(|to| self.resolve(to)).collect::<Result<_, _>>()?;
             out.push(Routed { route: route.clone(), next, mirrors });
         }
-        // Compile the service's own splitter or resolver even if `Unmatched` means that no route here uses it, because other chains can
-        // still target it.
+        // Compile the service's own splitter or resolver even if `Unmatched` means that no route here uses it,
+        // because other chains can still target it.
         let service = self.split_or_resolve(here, own, &mut Vec::new())?;
         let next = if router.unmatched == 0 { service } else { Str::default() };
         out.push(Routed { route: self.catch_all(router.unmatched), next, mirrors: Vec::new() });

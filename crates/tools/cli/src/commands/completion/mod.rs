@@ -90,8 +90,8 @@ fn candidates(line: &str, describe: bool) -> Option<String> {
     Some(lines.collect())
 }
 
-/// Whether `words` contain a positional argument or an unknown command. The CLI accepts no flags after those, although clap would suggest
-/// them.
+/// Whether `words` contain a positional argument or an unknown command.
+/// The CLI accepts no flags after those, although clap would suggest them.
 fn follows_argument(words: &[String]) -> bool {
     let (flags, used) = match table::find(words) {
         Some((Entry::Command(command), used)) => (command.all_flags(), used),

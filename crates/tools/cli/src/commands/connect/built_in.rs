@@ -57,8 +57,8 @@ pub(super) fn replace_envoy(session: &mut Context<'_, '_>, client: &Client, prox
     serve(options)
 }
 
-/// Configures the built-in proxy for a registered proxy service: its configuration sources, and the metrics and readiness listeners from
-/// the Envoy bootstrap.
+/// Configures the built-in proxy for a registered proxy service: its configuration sources,
+/// and the metrics and readiness listeners from the Envoy bootstrap.
 ///
 /// The proxy can run on the HTTP API alone, so a problem with xDS or the bootstrap is only a warning.
 pub(super) fn configure(

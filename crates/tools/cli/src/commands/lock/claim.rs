@@ -60,8 +60,8 @@ impl Pair {
     }
 }
 
-/// Returns query parameters for the client's tenancy and datacenter, followed by `extra`. Omits `stale`, because locking needs current
-/// data.
+/// Returns query parameters for the client's tenancy and datacenter, followed by `extra`.
+/// Omits `stale`, because locking needs current data.
 fn query(client: &Client, extra: &[(&'static str, String)]) -> Vec<(&'static str, String)> {
     let scope = client.scope().into_iter().filter(|(name, _)| *name != "stale");
     scope.chain(extra.iter().cloned()).collect()

@@ -184,8 +184,8 @@ pub(super) fn hosts(clusters: &Json) -> BTreeMap<String, Hosts> {
     each.collect()
 }
 
-/// Returns `(CA expired, leaf expired)` for the proxy's `/certs` response, or `None` if it has no certificates. `now` is in Envoy's time
-/// format.
+/// Returns `(CA expired, leaf expired)` for the proxy's `/certs` response, or `None` if it has no certificates.
+/// `now` is in Envoy's time format.
 pub(super) fn expired(certificates: &Json, now: &str) -> Option<(bool, bool)> {
     let all: Vec<&Json> = list(certificates, "certificates").collect();
     let has_expired = |part: &str| {

@@ -229,8 +229,8 @@ impl<'a> Converter<'_, 'a> {
                 );
             }
         }
-        // Return an error for requests that match none of the virtual router's routes, so that they do not fall through to a broader
-        // gateway route.
+        // Return an error for requests that match none of the virtual router's routes,
+        // so that they do not fall through to a broader gateway route.
         for (paths, _) in route.paths.iter().zip(complete).filter(|(_, complete)| !complete) {
             if let Some(matched) = is_next(paths, &[&route.conditions]) {
                 push(matched, answer(if service.is_some() { 404 } else { UNAVAILABLE }));

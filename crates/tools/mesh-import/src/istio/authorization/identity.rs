@@ -59,8 +59,8 @@ pub(super) fn glob_matches(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Whether `text` is a valid Kubernetes name. Only such names may become intention sources, because intentions ignore case and treat `*` as
-/// a wildcard.
+/// Whether `text` is a valid Kubernetes name.
+/// Only such names may become intention sources, because intentions ignore case and treat `*` as a wildcard.
 fn is_name(text: &str) -> bool {
     !text.is_empty()
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.".contains(&b))

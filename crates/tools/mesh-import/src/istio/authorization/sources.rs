@@ -82,8 +82,8 @@ fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
             None => merged.push((clause, permission)),
         }
     }
-    // Sort permissions that already have exclusions to the front. Each permission is copied into the exclusions of earlier ones, and
-    // exclusions cannot nest.
+    // Sort permissions that already have exclusions to the front.
+    // Each permission is copied into the exclusions of earlier ones, and exclusions cannot nest.
     merged.sort_by_key(|(_, permission)| permission.not.is_empty());
     let step_aside = |(i, (_, own)): (usize, &Found<'_, '_>)| {
         let mut out = own.clone();

@@ -48,8 +48,8 @@ impl ServiceLocation {
         *self == Self::default()
     }
 
-    /// Whether the intentions of the graph's namespace apply to a service at this location. Another datacenter has the same ones, by
-    /// replication.
+    /// Whether the intentions of the graph's namespace apply to a service at this location.
+    /// Another datacenter has the same ones, by replication.
     pub(crate) fn shares_intentions(&self) -> bool {
         Self { datacenter: Str::default(), ..self.clone() }.is_local()
     }

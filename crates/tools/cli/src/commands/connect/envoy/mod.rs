@@ -23,8 +23,8 @@ const KINDS: [(&str, &str); 4] = [
     ("ingress", "ingress-gateway"),
     ("api", "api-gateway"),
 ];
-/// Envoy's default drain options. The drain time is short, because a replaced listener's connections keep the old configuration while they
-/// drain.
+/// Envoy's default drain options.
+/// The drain time is short, because a replaced listener's connections keep the old configuration while they drain.
 const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
 /// Envoy's admin address unless `-admin-bind` is set.
 pub(super) const ADMIN: &str = "localhost:19000";

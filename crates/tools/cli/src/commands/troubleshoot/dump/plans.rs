@@ -8,8 +8,8 @@ use serde::Deserialize as _;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// Adds the clusters and upstreams in the built-in proxy's config dump to `out`. Skips resources that cannot be decoded, such as those of a
-/// newer release.
+/// Adds the clusters and upstreams in the built-in proxy's config dump to `out`.
+/// Skips resources that cannot be decoded, such as those of a newer release.
 pub(super) fn read(part: &Json, out: &mut Dump) {
     let (mut listeners, mut routes) = (Vec::new(), BTreeMap::new());
     for plan in list(part, "plans").filter_map(|entry| Resource::deserialize(&entry["plan"]).ok()) {

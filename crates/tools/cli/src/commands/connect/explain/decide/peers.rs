@@ -51,8 +51,8 @@ fn state(peering: &Json) -> Vec<Step> {
     vec![status, bundle]
 }
 
-/// Reports whether a peer's service is imported and reachable. `gateways` are the peer's mesh gateways, which the catalog lists as the
-/// service's sidecar proxies.
+/// Reports whether a peer's service is imported and reachable.
+/// `gateways` are the peer's mesh gateways, which the catalog lists as the service's sidecar proxies.
 pub(crate) fn imports(service: Service<'_>, peering: &Json, instances: &Json, gateways: &Json) -> Vec<Step> {
     let (peer, name) = (service.peer, Service { peer: "", ..service }.display_name(service.partition));
     let (instances, gateways) = (list(instances), list(gateways));
