@@ -108,7 +108,7 @@ pub(crate) struct Record {
     pub(crate) status: MemberStatus,
     since: Stamp,
     meta: Meta,
-    /// The roster version at which this record last changed.
+    /// The value of the member table's change counter when this record last changed.
     version: u64,
 }
 
@@ -163,7 +163,7 @@ pub(crate) struct Roster {
     /// The most recent time supplied by the core.
     pub(crate) clock: Duration,
     version: u64,
-    /// The roster version at which a member record was last removed.
+    /// The value of the member table's change counter when a record was last removed.
     removed: u64,
     digest: u64,
     pub(crate) notifications: Vec<Notification>,
@@ -220,7 +220,7 @@ impl Roster {
         Ring(&self.nodes)
     }
 
-    /// Updates `members`, the member list as of roster version `since`. Only changed records are decoded. `changed` is called for each
+    /// Updates `members`, the member list as of change counter `since`. Only changed records are decoded. `changed` is called for each
     /// removed entry and each added entry.
     pub(crate) fn refresh(&self, members: &mut Vec<Member>, since: u64, mut changed: impl FnMut(&Member)) {
         let mut old = std::mem::replace(members, Vec::with_capacity(self.names.len())).into_iter().peekable();
@@ -505,7 +505,7 @@ impl Roster {
         for name in records.map(|r| r.meta.name.clone()).collect::<Vec<_>>() {
             self.forget(&name);
         }
-        // Also reap addresses whose name was never learned or has moved elsewhere.
+        // Also reap dead addresses that no member name refers to: the name never arrived, or that member has a new address.
         let nodes = self.nodes().filter(|n| !n.active && due(n.since.time(), n.left));
         for addr in nodes.map(|n| n.id.key()).collect::<Vec<_>>() {
             self.nodes.remove(&addr);

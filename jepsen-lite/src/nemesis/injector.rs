@@ -237,7 +237,7 @@ impl<'a> Injector<'a> {
         let shown = loop {
             let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
             let shown = date(&mut client).map(|d| d - i64::try_from(now).unwrap_or(0) % 86_400);
-            // Allow a few seconds of error, because the header is refreshed only once per second. Comparing the time of day is enough.
+            // Allow a few seconds of error, because the HTTP `Date` header is refreshed only once per second.
             let wanted = |d: i64| (d - seconds).rem_euclid(86_400).min((seconds - d).rem_euclid(86_400)) < 5;
             if shown.is_some_and(wanted) || begin.elapsed() > Duration::from_secs(5) {
                 break shown.map(|d| (d - seconds).rem_euclid(86_400).min((seconds - d).rem_euclid(86_400)));

@@ -95,7 +95,7 @@ fn services(regex: &str) -> Option<Services> {
         None => (prefix, "default".into()),
     };
     let (namespace, name) = (component(namespace)?, component(name)?);
-    // Reject an exact name in a wildcard namespace: it would overlap a namespace's set without being nested in it.
+    // Reject a source such as `*/web`. It overlaps `shop/*`, but neither contains the other, which the access rules cannot express.
     (namespace != ANY || name == ANY).then_some(Services {
         peer: Str::default(),
         trust_domain: literal(trust_domain)?.into(),

@@ -25,7 +25,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
     }
     let located = |severity, message: &str, file: Option<&str>| locate(&keys, severity, message, file);
     let mut findings = Vec::new();
-    // The resolver stops at the first unreadable file, so remove that file and retry to check the others.
+    // The configuration loader stops at the first unreadable file, so remove that file and retry to check the others.
     let built = loop {
         let built = config::build(&sources, machine.env);
         let (name, message) = match &built {
