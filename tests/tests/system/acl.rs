@@ -104,7 +104,7 @@ fn endpoints() -> Result<BTreeMap<String, BTreeSet<String>>> {
 /// Calls every endpoint on a server and a client: without a token, with an unrelated token, and with the management token. Only the
 /// management token may see the hidden data or change anything.
 #[test]
-fn every_endpoint_denies_unauthorized_tokens() -> Result<()> {
+fn no_endpoint_reveals_or_changes_data_without_permission() -> Result<()> {
     let cluster = datacenter()?;
     let (server, client) = (&cluster.nodes[0], &cluster.nodes[3]);
     // consul-k8s reads the anonymous token by its secret.
