@@ -14,7 +14,7 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
-    /// Records the current deadline, which may be in the past.
+    /// Records when the probe timer is next due, which may be in the past.
     pub(crate) fn expect(&mut self, now: Duration, deadline: Option<Duration>) {
         if self.timer.map(|(at, _)| at) != deadline {
             self.timer = deadline.map(|at| (at, now));

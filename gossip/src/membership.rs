@@ -79,7 +79,7 @@ pub struct CoreConfig {
     pub name: Str,
     /// The advertise address.
     pub addr: SocketAddr,
-    /// The generation counter, which must exceed that of every earlier run. See [`NodeId::new`].
+    /// The generation counter of this member's identity. It must be higher than before any earlier restart; see [`NodeId::new`].
     pub bump: u64,
     /// The current time since the Unix epoch.
     /// Members use it to take turns in choosing probe targets; a wrong clock only slows failure detection.
@@ -190,8 +190,8 @@ pub struct Core {
     /// Whether a message has been queued since the last gossip round.
     fresh: bool,
     wants: BTreeMap<NodeId, Want>,
-    /// The unknown members that the message being handled refers to, each with the message's sender. Their names and tags are fetched
-    /// later, unless the message includes them.
+    /// Unknown members that the current message mentions, each paired with the message's sender. Their names and tags are fetched
+    /// afterwards, unless the message includes them.
     mentioned: Vec<(NodeId, Option<NodeId>)>,
     joins: joins::Joins,
     shared_records: Option<SharedRecords>,
@@ -398,7 +398,7 @@ impl Core {
         self.output(Output::Send { to, packet });
     }
 
-    /// Runs foca and processes its outputs.
+    /// Runs `call` on foca, the SWIM library, and processes the messages, timers and notifications that it emits.
     fn with_foca(
         &mut self,
         now: Duration,
@@ -425,7 +425,7 @@ impl Core {
                 _ => self.send_swim(&header),
             }
         }
-        // Send our new incarnation or identity to random members here, because the foca library is told of only a few members.
+        // foca wants to gossip our new incarnation or identity. Choose the random recipients here, because foca knows only a few members.
         if gossip {
             for peer in self.random_peers(self.timing.indirect_checks.max(1), None) {
                 self.send_message(peer, Message::Gossip);
@@ -433,7 +433,8 @@ impl Core {
         }
     }
 
-    /// Post-processing after a message or timers were handled.
+    /// Runs the follow-up work after a message or timer: starts or stops probing, requests missing member records, relays joins and emits
+    /// events.
     fn finish(&mut self, now: Duration) {
         self.start_or_stop_probing(now);
         let before = self.wants.len();

@@ -89,7 +89,7 @@ impl std::ops::Deref for Meta {
 pub(crate) struct Fields {
     /// The identity that published this record.
     pub(crate) id: NodeId,
-    /// Incremented on each change within one run.
+    /// The record's version, which is incremented on each change until the member restarts.
     pub(crate) version: u32,
     pub(crate) leaving: bool,
     pub(crate) name: Str,
@@ -198,7 +198,7 @@ impl Meta {
         self.tags().remove("id").unwrap_or_default()
     }
 
-    /// Whether the member is a clone that has given up its name to the original agent with the same node ID.
+    /// Whether the member is a clone: it has the same node ID as another agent, and has given up its node name to that agent.
     pub(crate) fn is_clone(&self) -> bool {
         self.tags().contains_key(CLONE_TAG)
     }

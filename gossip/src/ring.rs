@@ -6,7 +6,7 @@ use crate::{
 };
 use rand::Rng;
 
-/// A view of a table's marked entries: the live members, including this one.
+/// The live members, including this one, in address order. It is a view of the marked entries of the member table.
 pub(crate) struct Ring<'a, V: Keyed>(pub(crate) &'a Table<V>);
 
 impl<'a, V: Keyed<Key = AddrKey>> Ring<'a, V> {
@@ -36,8 +36,9 @@ impl<'a, V: Keyed<Key = AddrKey>> Ring<'a, V> {
     /// members disagree on the round or the member list, this degrades to independent choices, as in plain SWIM.
     pub(crate) fn probe_target(&self, own: &AddrKey, round: u64) -> Option<&'a V> {
         let others = (self.len() as u64).checked_sub(1).filter(|others| *others > 0)?;
-        // Advance the probe distance by a stride that is coprime to the number of peers, so that every distance occurs. A stride near the
-        // golden ratio keeps consecutive distances far apart, so that members of a failed subnet do not keep probing each other.
+        // Each round advances the distance to the probed member by a fixed stride. The stride is coprime to the number of peers, so that
+        // every distance occurs. It is near 0.618 times that number (the golden ratio), so that members of a failed subnet do not keep
+        // probing each other.
         let stride = (others * 618 / 1000..).find(|stride| gcd(*stride, others) == 1)?;
         let distance = 1 + round % others * stride % others;
         self.0.marked_at((self.0.position(own) + distance as usize) % self.len())

@@ -154,13 +154,13 @@ pub(crate) struct Roster {
     counts: [usize; 5],
     /// For each reused address, the previous member's name and when it was replaced. Kept until the new owner's record arrives.
     reused_addresses: BTreeMap<AddrKey, (Str, Duration)>,
-    /// Lower bounds on the time at which any member in the table failed (index 0) or left (index 1).
+    /// Lower bounds on the earliest time at which a member in the table failed (index 0) or left (index 1).
     oldest_gone: [Option<Duration>; 2],
     conflicts: BTreeSet<(Str, NodeId)>,
     /// Members that moved to a new address: the name, the previous identity and the time of the move.
     moved_runs: Vec<(Str, NodeId, Duration)>,
     own_name: Str,
-    /// The most recent time supplied by the core.
+    /// The current time, as last reported by the gossip state machine.
     pub(crate) clock: Duration,
     version: u64,
     /// The value of the member table's change counter when a record was last removed.
@@ -176,7 +176,8 @@ impl Roster {
         Self { own_name, ..Self::default() }
     }
 
-    /// For simulations: a copy of this table for the member that owns `other`. The two tables share memory until they diverge.
+    /// For simulations: copies this member table so that it can replace `other`, another member's table. The copy shares memory with this
+    /// table until they diverge.
     pub(crate) fn shared_with(&self, other: &Self) -> Self {
         Self { own_name: other.own_name.clone(), hides_joins: other.hides_joins, ..self.clone() }
     }
@@ -225,7 +226,8 @@ impl Roster {
     pub(crate) fn refresh(&self, members: &mut Vec<Member>, since: u64, mut changed: impl FnMut(&Member)) {
         let mut old = std::mem::replace(members, Vec::with_capacity(self.names.len())).into_iter().peekable();
         for record in self.names.values() {
-            // Fast path that avoids comparing names, which costs a cache miss per member.
+            // If this record is unchanged and nothing was removed, reuse the old entry. This avoids comparing names, which costs a cache
+            // miss per member.
             if record.version <= since && self.removed <= since {
                 members.extend(old.next());
                 continue;
@@ -260,7 +262,7 @@ impl Roster {
         Some(record)
     }
 
-    /// Modifies the node at `addr`, and keeps the ring and the digest up to date.
+    /// Applies `change` to the node at `addr`, then updates the member list's digest and the set of live members.
     fn change<R>(&mut self, addr: &AddrKey, change: impl FnOnce(&mut Node) -> R) -> Option<R> {
         let node = self.nodes.get_mut(addr)?;
         let before = node.digest_term();
@@ -333,7 +335,7 @@ impl Roster {
         self.release_name(&name);
     }
 
-    /// Offers a name to the conflicting members that wait for it.
+    /// Reassigns a name that has become free to one of the members that lost a conflict over it.
     fn release_name(&mut self, name: &Str) {
         let claimants: Vec<AddrKey> =
             self.conflicts.iter().filter(|(n, _)| n == name).map(|(_, id)| id.key()).collect();
@@ -345,7 +347,7 @@ impl Roster {
         }
     }
 
-    /// Gives a name back to the original members that lost it to a clone.
+    /// Gives the node name `name` back to the member that lost it to a clone.
     fn return_name(&mut self, name: &Str) {
         let moved_runs: Vec<_> = self.moved_runs.extract_if(.., |past| past.0 == *name).collect();
         for (_, id, _) in moved_runs {
@@ -354,7 +356,7 @@ impl Roster {
         self.release_name(name);
     }
 
-    /// An earlier, still live run with the same name and node ID as `own`.
+    /// Finds an older process that is still alive and has the same node name and node ID as `own`.
     pub(crate) fn predecessor(&self, own: &Meta) -> Option<NodeId> {
         let node_id = Some(own.node_id()).filter(|id| !id.is_empty())?;
         let claimants = self.conflicts.iter().filter(|(name, _)| *name == own.name);
@@ -379,7 +381,8 @@ impl Roster {
         true
     }
 
-    /// Excludes a member of another cluster, marking it failed, or left if its name is unknown. Returns whether it was alive.
+    /// Excludes a member that belongs to another cluster, and returns whether it was alive. It is marked as failed, or as left if its name
+    /// is unknown.
     pub(crate) fn exclude(&mut self, id: &NodeId, now: Duration) -> bool {
         let was_alive = self.down(id, now);
         if let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id) {
@@ -505,7 +508,8 @@ impl Roster {
         for name in records.map(|r| r.meta.name.clone()).collect::<Vec<_>>() {
             self.forget(&name);
         }
-        // Also reap dead addresses that no member name refers to: the name never arrived, or that member has a new address.
+        // Also reap dead entries in the by-address table that have no entry in the by-name table. Either the member's name never arrived,
+        // or the member has moved to a new address.
         let nodes = self.nodes().filter(|n| !n.active && due(n.since.time(), n.left));
         for addr in nodes.map(|n| n.id.key()).collect::<Vec<_>>() {
             self.nodes.remove(&addr);
@@ -525,7 +529,8 @@ impl Roster {
             std::mem::take(&mut self.moved_runs).into_iter().partition(|p| expired(p.2, MOVED_MEMBER_GRACE));
         self.moved_runs = moved_runs;
         for (_, id, _) in old {
-            // The old address is still alive, so this was a name conflict and not a move.
+            // If the member's old address is still alive after the grace period, the member did not move: two processes claim the same
+            // name.
             if self.run(&id).is_some_and(|n| n.active) {
                 self.update_record(&id.key());
             }
@@ -552,8 +557,8 @@ impl Roster {
                 let rank = |meta: &Meta, id: NodeId| (!meta.is_clone(), id.bump());
                 let is_other = meta.name != self.own_name;
                 let moved = same_node && is_other && rank(&meta, id) > rank(&record.meta, record.id());
-                // Members that are discovered together, as after our restart, arrive in any order. Give the name to the older process, as
-                // the rest of the pool has done.
+                // If both conflicting members were discovered at about the same time, as after our restart, their order of arrival means
+                // nothing. Give the name to the older process, as the rest of the pool has done.
                 let is_older = since.time().abs_diff(record.since.time()) < DISCOVERY_WINDOW
                     && id.bump() < record.id().bump()
                     && is_other;

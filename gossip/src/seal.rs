@@ -67,7 +67,7 @@ pub(crate) fn fnv64(parts: &[&[u8]]) -> u64 {
 #[derive(Clone, Copy)]
 enum Context<'a> {
     Packet,
-    /// A stream record: its sequence number with a flag for the last record, and the nonce of the request that it answers.
+    /// For a record on a TCP stream: its sequence number, which includes a last-record flag, and the nonce of the request being answered.
     Stream(u32, &'a [u8; NONCE]),
 }
 
@@ -114,7 +114,7 @@ impl StreamReader {
         let n = (u32::from_be_bytes(header) & !FINAL) as usize;
         if n == 0 || n > RECORD_BYTES_MAX + OVERHEAD { Err(OpenError::Malformed) } else { Ok(n) }
     }
-    /// The binding for the response to this message.
+    /// The value that cryptographically ties a response to this message.
     pub fn binding(&self) -> StreamBinding {
         self.first.unwrap_or(StreamBinding::REQUEST)
     }

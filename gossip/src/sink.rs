@@ -1,4 +1,4 @@
-//! Buffers foca's outputs until its call returns.
+//! Buffers the outputs of foca, the SWIM library, until the call into foca returns.
 
 use crate::NodeId;
 use foca::{Header, Message, Notification, Timer};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Milliseconds on the gossip state machine's clock. Six bytes last for 8,900 years.
+/// A time in milliseconds on the gossip state machine's clock, stored in six bytes, which is enough for 8,900 years.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp([u8; 6]);
 

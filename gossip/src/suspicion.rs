@@ -9,7 +9,8 @@ pub(crate) struct Suspicion {
     pub(crate) incarnation: Incarnation,
     start: Duration,
     deadline: Duration,
-    /// Name hashes of the members that independently suspect this member. The list stops growing once the timeout is at its minimum.
+    /// The hashed names of the members that independently suspect the member in question. The list stops growing once the timeout is at its
+    /// minimum.
     from: Vec<u32>,
     /// The suspect's host refused our TCP connection.
     refused: bool,
@@ -44,7 +45,7 @@ impl Suspicion {
 
     /// Adds a confirmation. Returns whether it counts towards shortening the timeout, and so should be gossiped.
     pub(crate) fn confirm(&mut self, by: &NodeId, timing: &Timing, members: usize) -> bool {
-        // The original accuser is not a confirmation, so the list holds one extra entry.
+        // `from` also holds the member that first raised the suspicion, which does not count as a confirmation.
         if self.from.len() > Self::wanted(timing, members) || self.from.contains(&by.short()) {
             return false;
         }

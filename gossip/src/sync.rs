@@ -68,8 +68,8 @@ pub(crate) enum StreamMessage<'a> {
     Refused { why: String },
     /// Requests the keys of a partition's pool. Needs format 3.
     PoolKeys { partition: String },
-    /// Rejects a `Sync` whose cluster ID is different or missing. Nothing was merged. Lists the responder and the servers that it
-    /// knows. Needs [`CLUSTER_FORMAT`].
+    /// The response that rejects a `Sync` whose cluster ID is different or missing; nothing was merged. `entries` holds the responder and
+    /// the servers that it knows. Needs [`CLUSTER_FORMAT`].
     Cluster { entries: Vec<SyncEntry<'a>> },
 }
 

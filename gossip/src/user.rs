@@ -9,7 +9,7 @@ use types::Str;
 
 /// Maximum combined size of an event's name and payload.
 pub const USER_EVENT_BYTES_MAX: usize = 768;
-/// The window of Lamport times to retain. Older events are ignored.
+/// User events more than this many Lamport ticks old are no longer retained, and are ignored if they arrive.
 const TIMES_MAX: u64 = 512;
 const EVENTS_MAX: usize = 1024;
 /// Larger Lamport times are invalid, because the clock could overflow.

@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
         }
         Ok(NodeId::from_wire(ip, port, bump, short))
     }
-    /// Reads from a `Buf`, whose contents foca guarantees to be contiguous.
+    /// Runs `read` on the contents of `buf`, and advances `buf` past the bytes consumed. foca guarantees that the contents are contiguous.
     pub(crate) fn within<T>(
         mut buf: impl Buf,
         read: impl FnOnce(&mut Reader<'_>) -> Result<T, WireError>,

@@ -325,7 +325,7 @@ fn a_name_conflict_is_reported_on_both_sides() {
     .expect("the other one has it now");
 }
 
-/// A clone of member 1 joins and may yield the name. Then either the clone or the original stops, at varying times.
+/// A clone of member 1 joins, and in some seeds gives up the node name. Then either the clone or the original stops, after a varying delay.
 #[test]
 fn the_survivor_of_a_member_and_its_clone_has_the_name() {
     for seed in 0..24 {
@@ -445,7 +445,7 @@ fn coordinates_tell_sites_apart() {
     assert!(sim.cores[0].coordinate_of(other).is_some(), "who was probed is known");
 }
 
-/// Kills member `i`, and starts another agent at its address.
+/// Kills member `i`, and starts another agent at the same address. With `with_its_id`, the new agent also has the same node ID.
 fn restart_as(sim: &mut Sim, i: usize, name: &str, with_its_id: bool) -> usize {
     let (addr, tags) = (sim.cores[i].id().addr(), sim.cores[i].local_member().tags);
     sim.crash(i);
@@ -519,7 +519,7 @@ fn all_members_report_a_cloned_machine_with_the_same_name() {
 fn a_restarted_member_gives_a_name_to_the_one_that_the_others_do() {
     let mut sim = Sim::new(9, Timing::lan(), None);
     form(&mut sim, 4, MINUTE).expect("all see all");
-    // The member with the higher address starts first, and so holds the name.
+    // The member with the higher address starts first, so it wins the name conflict.
     let first = sim.start_as("twice", Sim::addr(99), 1000);
     sim.join(first, 0);
     sim.run(Duration::from_secs(5));

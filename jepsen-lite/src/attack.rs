@@ -9,7 +9,7 @@ use crate::{
 use anyhow::Result;
 use std::path::Path;
 
-/// The default `raft_multiplier`. A multiplier of 1 gives timeouts that need fast disks and links.
+/// The default `raft_multiplier`. With a multiplier of 1, Raft's timeouts are so short that they need fast disks and links.
 pub(crate) const DEFAULT_MULTIPLIER: u32 = 5;
 
 /// The capabilities of this machine.
@@ -21,7 +21,7 @@ pub struct Capabilities {
     pub disk: Option<String>,
 }
 
-/// Why a nemesis cannot run with this machine, binary or number of servers.
+/// The reason why a nemesis cannot run: the machine, the binary or the number of servers does not support it.
 #[derive(Debug)]
 pub struct Unsupported(pub String);
 
@@ -59,7 +59,7 @@ fn why(tried: Result<()>) -> Option<String> {
     tried.err().map(|e| format!("{e:#}"))
 }
 
-/// The result of attempting an attack.
+/// The result of trying to run a workload under fault injection.
 #[derive(Debug)]
 pub enum Attempt {
     /// The attack ran.

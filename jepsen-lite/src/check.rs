@@ -31,7 +31,7 @@ pub trait Model {
     fn subjects(&self, _op: &Self::Op) -> Vec<u64> {
         Vec::new()
     }
-    /// Projects `op` onto the subjects in `kept`. Returns `None` if the projection drops it.
+    /// Restricts `op` to the values in `kept`, in order to shrink a history. Returns `None` if the operation should be dropped.
     fn about(&self, op: &Self::Op, _kept: &BTreeSet<u64>) -> Option<Self::Op> {
         Some(op.clone())
     }
@@ -77,19 +77,19 @@ struct Taken<S> {
 
 /// Searches for a linearization. `calls` must belong to one key, be sorted by start time, and exclude definite failures.
 ///
-/// Most violations involve only two values, so small projections of the history are searched first. The full search then finds any other
-/// violation, or proves the history linearizable.
+/// Most violations involve only two values, so the sub-histories for pairs of values are searched first. The full search then finds any
+/// other violation, or proves the history linearizable.
 pub fn check<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Verdict {
     if wrong_pair(model, calls).is_some() { Verdict::Not } else { search(model, calls, LIMIT) }
 }
 
-/// Projects a history onto the subjects in `kept`.
+/// Returns the history restricted to the operations that involve the values in `kept`.
 fn project<M: Model>(model: &M, calls: &[Call<M::Op>], kept: &BTreeSet<u64>) -> Vec<Call<M::Op>> {
     let left = |c: &Call<M::Op>| model.about(&c.op, kept).map(|op| Call { op, ..c.clone() });
     calls.iter().filter_map(left).collect()
 }
 
-/// Finds one or two subjects whose projected history is not linearizable.
+/// Finds one or two values such that the history, restricted to the operations on those values, is not linearizable.
 fn wrong_pair<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Option<BTreeSet<u64>> {
     let all: BTreeSet<u64> = calls.iter().flat_map(|c| model.subjects(&c.op)).collect();
     let alone = all.iter().map(|a| BTreeSet::from([*a]));
@@ -150,8 +150,8 @@ pub(crate) fn search<M: Model>(model: &M, calls: &[Call<M::Op>], limit: usize) -
     }
 }
 
-/// Returns the earliest end of a pending call that must take effect. Calls are sorted by start time, so the scan stops at the first
-/// call that starts after the current minimum.
+/// Returns the earliest end time among the pending calls that must take effect. The scan can stop early because calls are sorted by start
+/// time.
 fn horizon<O>(calls: &[Call<O>], pending: impl Iterator<Item = usize>) -> u64 {
     let mut until = u64::MAX;
     for i in pending {
@@ -183,7 +183,7 @@ pub fn shrink<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Failure<M::Op> {
     let bad = |part: &[Call<M::Op>]| search(model, part, PART_LIMIT * 4) == Verdict::Not;
     let mut ends: Vec<u64> = best.iter().filter_map(Call::deadline).collect();
     ends.sort_unstable();
-    // A longer prefix only adds constraints, so binary search finds the shortest failing one.
+    // Binary search for the shortest non-linearizable prefix of the history. This works because a longer prefix only adds constraints.
     let (mut low, mut high) = (0, ends.len().saturating_sub(1));
     while low < high {
         let middle = usize::midpoint(low, high);
@@ -192,7 +192,7 @@ pub fn shrink<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Failure<M::Op> {
     if let Some(short) = ends.get(low).map(|end| cut(model, &best, *end)).filter(|short| bad(short)) {
         best = short;
     }
-    // Start with large batches, since most reads are irrelevant to the violation.
+    // Remove the reads that the violation does not need. Try large ranges first, since most reads are irrelevant.
     let mut size = best.len().max(1);
     loop {
         let mut at = 0;

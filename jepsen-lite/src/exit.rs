@@ -1,4 +1,4 @@
-//! The exit code of a sweep.
+//! Derives the process's exit code from the results of all test runs.
 
 /// The result of one task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

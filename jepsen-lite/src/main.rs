@@ -27,7 +27,7 @@ use std::{
 /// Set by Ctrl-C and SIGTERM.
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// When a scenario runs against a deliberate bug, how long it waits for each possible violation to appear.
+/// How long a scenario waits for each expected violation when the binary under test has a deliberate bug.
 const OBSERVE: Duration = Duration::from_secs(10);
 
 /// Injects faults into real servers and checks the clients' history.
@@ -501,7 +501,7 @@ fn sweep(flags: &Flags) -> Result<u8> {
         flags.time.as_secs()
     );
     println!("{}", report::HEAD);
-    // With `all`, success means that every deliberate bug is detected.
+    // With `--fault all`, the run succeeds only if every deliberate bug is detected.
     let goal = match flags.fault.as_deref() {
         None => Goal::Guarantees,
         Some("all") => Goal::AllFaults,

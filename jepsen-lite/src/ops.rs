@@ -35,7 +35,7 @@ pub enum Op {
     Pair {
         /// The value.
         value: Option<u64>,
-        /// The value read from the copy's key.
+        /// The value of the second key, which holds a copy of the counter.
         copy: Option<u64>,
     },
     /// Write a value.
@@ -73,7 +73,7 @@ pub enum Op {
         /// The session.
         session: u64,
     },
-    /// Marks the point from which a session may expire.
+    /// A marker in the history: from this point on, the session may expire at any time.
     Expire {
         /// The session.
         session: u64,
@@ -115,7 +115,7 @@ pub enum Op {
         index: u64,
         /// The index of the blocking query; 0 for a non-blocking read.
         after: u64,
-        /// The process epoch of the responding server.
+        /// Identifies which run of the server process responded, so that restarts can be detected.
         epoch: Option<u32>,
     },
 }
@@ -212,7 +212,7 @@ impl Model for Register {
             Op::Cas { old, new, .. } if keeps(Some(*new)) => {
                 Some(if keeps(*old) { op.clone() } else { Op::Write { value: *new } })
             }
-            // Drop a CAS whose new value is not kept, even if its old value is.
+            // Drop a CAS if the value that it writes is not in `kept`, even if the value that it expects is.
             Op::Cas { .. } => None,
             Op::Delete => keeps(None).then_some(Op::Delete),
             _ => None,
@@ -220,7 +220,7 @@ impl Model for Register {
     }
 }
 
-/// The value that stands for an absent key when a history is projected.
+/// The value that represents an absent key when a history is restricted to a subset of its values.
 const NOTHING: u64 = 0;
 
 fn subject(value: Option<u64>) -> u64 {

@@ -242,8 +242,8 @@ fn rounds(
         if stop() || (round >= FAULTS.len() && Instant::now() > end) {
             break;
         }
-        // Start writing before the fault, so that it hits a busy peering stream.
-        // Stop before healing, so that no later update hides a lost one.
+        // Start writing before the fault, so that the fault hits a busy peering stream. Stop writing before it heals, so that no later
+        // update hides a lost one.
         write(&sides, Duration::from_millis(500), &mut rng)?;
         inject(fault, net, &sides)?;
         let writes = write(&sides, Duration::from_secs(4), &mut rng)?;

@@ -154,7 +154,7 @@ pub fn set(calls: &[Call<Op>]) -> Option<Finding> {
         })
         .collect();
     reads.sort_by_key(|(c, _)| c.start);
-    // For each element, the earliest call after which it must be present.
+    // For each set element, the earliest call after which every read must include that element.
     let mut since: BTreeMap<u64, &Call<Op>> = BTreeMap::new();
     for call in ok(calls) {
         if let Op::Add { element } = &call.op {
@@ -276,7 +276,8 @@ mod tests {
         let first = stale(Some(1), 8, 0, 0, 1);
         let after = |next| versions_grow(&[first.clone(), next]).is_some();
         assert!(after(stale(Some(2), 7, 5, 0, 1)));
-        // Allowed: a deleted and recreated key, reordered concurrent reads, another server, and another process epoch.
+        // These are not violations: a key that is deleted and recreated, concurrent reads in any order, and a read from another or a
+        // restarted server.
         assert!(!after(stale(None, 0, 5, 0, 1)) && !after(stale(Some(2), 9, 5, 0, 1)));
         assert!(!after(stale(Some(2), 7, 1, 0, 1)));
         assert!(!after(stale(Some(2), 7, 5, 1, 1)) && !after(stale(Some(2), 7, 5, 0, 3)));

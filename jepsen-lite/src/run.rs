@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The number of workload clients per server. With two datacenters, the total is the same as with one.
+/// The number of workload clients per server in one datacenter. A run with two datacenters has the same total number of clients.
 const CLIENTS: usize = 2;
 /// The timeout of the final reads: a base, plus an allowance per key.
 const LAST_READS: Duration = Duration::from_secs(30);

@@ -18,7 +18,7 @@ use std::time::Duration;
 const SERVERS: usize = 3;
 const REQUEST: Duration = Duration::from_secs(3);
 const STEP: Duration = Duration::from_millis(100);
-/// Settings that make requests fail fast without a leader, and keep an absent server as a voter.
+/// Agent settings that make requests fail fast when there is no leader, and stop autopilot from removing a dead server.
 const SETTINGS: &str =
     "performance { rpc_hold_timeout = \"1s\" }\nautopilot { cleanup_dead_servers = false }\n";
 

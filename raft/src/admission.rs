@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 const UNMARK_RETRY: Duration = Duration::from_millis(100);
 
 impl Shared {
-    /// Requests admission from `target`, unless a request is in flight. `committed` is the commit position that `target` reported, if it is
-    /// the leader.
+    /// Asks `target` to readmit this server, whose log is incomplete, unless a request is already in flight. If `target` is the leader,
+    /// `committed` is the commit position that it reported.
     pub(crate) fn ask_admission(self: &Arc<Self>, target: ServerId, committed: Option<LogId>) {
         if !self.disk_guard.begin_request() {
             return;
@@ -63,7 +63,7 @@ impl Shared {
             let metrics = self.server_metrics.borrow_watched();
             let (now, committed_config) = (&metrics.membership_config, &metrics.committed_membership_config);
             // If the requester and this server are the only voters, every commit needed both, so this server has all committed entries.
-            // During joint consensus, the two must form a voter set in both the current and the committed membership.
+            // During joint consensus, this holds only if the pair is a voter set of both the current and the committed membership.
             let two = BTreeSet::from([self.id, id]);
             let (now_sets, committed_sets) = (now.get_joint_config(), committed_config.get_joint_config());
             let alone =
@@ -80,7 +80,8 @@ impl Shared {
             self.askers.lock().insert(id, requested_at);
             let acked = !counts
                 || timeout(self.confirm_limit, self.await_acks(requested_at, &others)).await == Ok(true);
-            // Acknowledgements from all other voters already prove a quorum, unless some of those voters have lost their disks too.
+            // Leadership needs no separate quorum check if all other voters have acknowledged, unless some of those voters have also lost
+            // their disks.
             let needs_majority =
                 !alone && (!counts || others.iter().any(|id| self.has_requested_since(requested_at, id)));
             if !acked || (needs_majority && self.confirm_leader().await.is_err()) {
@@ -193,7 +194,8 @@ impl Shared {
         self.candidacy.set_eligible(!self.newer.bars_from_leading());
     }
 
-    /// Removes the incomplete-log marker, retrying until success. If a majority restarted with that marker, no leader could be elected.
+    /// Removes the marker file that flags the log as incomplete, and retries until that succeeds. A server that restarts with the marker
+    /// cannot vote, so a majority of such servers could not elect a leader.
     async fn remove_marker(&self) {
         let mut log = runtime::LogThrottle::default();
         loop {

@@ -32,8 +32,8 @@ impl Shared {
         request: &Request,
     ) -> Option<Response> {
         let ours = self.cluster.agreed();
-        // Accept equal cluster identities, or none on both sides.
-        // If only one side has an identity, the sender must be in our Raft membership.
+        // Accept the request if both servers have the same cluster identity, or neither has one. If only one server has an identity, the
+        // sender must be in our Raft membership.
         let related = ours == theirs
             || (ours.is_none() || theirs.is_none()) && {
                 let members = self.member_ids();
@@ -50,8 +50,8 @@ impl Shared {
         self.cluster.refused(from, theirs);
         Some(match theirs {
             Some(_) => Response::OtherCluster(ours),
-            // Respond with a generic error, because a sender without a cluster identity may run an earlier release that cannot decode the
-            // specific one.
+            // A sender without a cluster identity may run an earlier release that cannot decode `OtherCluster`, so respond with a generic
+            // error.
             None => Response::Failed(format!("it holds the Raft log of another cluster; {REMEDY}")),
         })
     }
@@ -100,7 +100,8 @@ impl Shared {
         metrics.current_leader.filter(|_| metrics.vote.leader_id.term == term)
     }
 
-    /// Makes one attempt, as leader of `term`, to agree on an identity. Uses `fresh` if none was proposed yet.
+    /// Tries once, as the leader of `term`, to get the servers to agree on a cluster identity. Proposes the stored identity, or `fresh` if
+    /// there is none.
     async fn propose_identity(&self, term: u64, fresh: Identity) -> io::Result<()> {
         let identity = {
             let mut slot = self.cluster.stored.lock().await;
@@ -142,8 +143,8 @@ impl Shared {
         let members = self.member_ids();
         let call = |request| self.caller.call(id, peer, request, self.confirm_limit);
         let answer = match call(Request::Identify).await {
-            // An earlier release does not support `Identify`, so send `ReadPoint` instead.
-            // Its response names the leader, which identifies the cluster.
+            // Earlier releases do not support `Identify`, so send `ReadPoint` instead. The leader named in the response shows which cluster
+            // the server belongs to.
             Err(TransportError::Unsupported(_)) => call(Request::ReadPoint).await,
             answer => answer,
         };

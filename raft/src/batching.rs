@@ -5,9 +5,10 @@
 use std::time::Duration;
 use tokio::{sync::mpsc, time::Instant};
 
-/// How often to yield to the scheduler between two batches, so that responses are sent and the clients' next requests are read.
+/// A batch stops waiting once this many consecutive yields to the async scheduler bring no new request.
+/// Yielding lets responses be sent and the clients' next requests be read.
 const GATHER_TURNS: usize = 4;
-/// Time limit for yielding, so that a runtime that is busy with other work does not delay the batch.
+/// Maximum time spent yielding to collect more requests for a batch, so that a busy async runtime does not delay the batch.
 const GATHER_WAIT: Duration = Duration::from_millis(1);
 /// Added to `GATHER_WAIT` per request in the previous batch: roughly the time for one response and the client's next request.
 const GATHER_WAIT_EACH: Duration = Duration::from_micros(40);
@@ -21,8 +22,8 @@ pub(crate) struct Previous {
     pub overlaps: bool,
 }
 
-/// Adds queued requests to a nonempty batch, up to `max`.
-/// It waits for more only if some clients of the previous batch have not sent one yet.
+/// Moves queued requests into a nonempty batch, up to `max`. Waits briefly for more only if some clients of the previous batch have not yet
+/// sent their next request.
 pub(crate) async fn fill<T>(
     batch: &mut Vec<T>,
     max: usize,
@@ -37,8 +38,8 @@ pub(crate) async fn fill<T>(
     batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
 }
 
-/// Waits for up to `returning` clients of the previous batch to send their next request, as long as requests keep arriving. On an idle
-/// runtime, this returns within microseconds.
+/// Waits for the `returning` clients of the previous batch to send their next requests, and stops early if requests stop arriving. On an
+/// idle runtime, this returns within microseconds.
 async fn gather<T>(queue: &mpsc::Receiver<T>, returning: usize) {
     let deadline = Instant::now() + (GATHER_WAIT + GATHER_WAIT_EACH * returning as u32).min(GATHER_WAIT_MAX);
     let (mut queued, mut idle_turns) = (queue.len(), 0);
@@ -54,7 +55,7 @@ async fn gather<T>(queue: &mpsc::Receiver<T>, returning: usize) {
 mod tests {
     use super::*;
 
-    /// The final size of a batch that starts with one request, when another arrives at each yield.
+    /// Fills a batch while one more request arrives each time the task yields, and returns the batch's final size.
     async fn filled(size: usize, overlaps: bool) -> usize {
         let ((sender, mut queue), mut batch) = (mpsc::channel(100), vec![()]);
         let arrivals = async {

@@ -46,7 +46,7 @@ impl State {
     }
 }
 
-/// The sole owner of openraft's setting that enables elections.
+/// Decides whether this server may start elections. No other code changes openraft's setting for that.
 pub(crate) struct Candidacy {
     state: Mutex<State>,
     held: Notify,
@@ -104,7 +104,7 @@ impl Candidacy {
         self.state.lock().is_ready()
     }
 
-    /// Runs `sync`, which persists a vote, then suspends campaigning long enough for that election to finish.
+    /// Awaits `sync`, which persists a vote. Afterwards, keeps this server from campaigning for long enough that the election can finish.
     pub(crate) async fn hold_for<T>(&self, is_candidate: bool, sync: impl Future<Output = T>) -> T {
         if faults::on(Fault::FixedRaftTimeouts) {
             return sync.await;

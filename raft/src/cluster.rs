@@ -20,7 +20,7 @@ use types::member::ClusterId;
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) const REMEDY: &str = "to move a server to another cluster, stop it and empty its data directory";
 
-/// The cluster identity and mismatch statistics.
+/// This server's cluster identity, and a count of the requests refused because they came from another cluster.
 pub(crate) struct Cluster {
     pub(crate) storage: Storage,
     /// The persisted identity. The lock is held from deciding on a change until it is on disk.
@@ -51,7 +51,8 @@ impl Cluster {
         *self.agreed.lock()
     }
 
-    /// Records another server's agreed identity, to detect a later quorum recovery that excluded this server.
+    /// Checks the cluster identity that another server reported. If it shows a later recovery from quorum loss, records that this server
+    /// was left out.
     pub(crate) fn hear_of(&self, theirs: Identity) {
         if self.agreed().is_some_and(|ours| theirs.supersedes(ours)) {
             // Keep the first superseding lineage.

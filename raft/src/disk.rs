@@ -118,7 +118,8 @@ impl Shared {
         // The leader requires twice as much free log space as a follower does,
         // because a follower's segment may fill up earlier than its own.
         let has_room = self.log.has_room(bytes, 2);
-        // Logins require even more free log space, so that they cannot use up the reserve that deletions need on a full disk.
+        // ACL logins require more free log space than other writes, so that they cannot use up the space reserved for deletions on a full
+        // disk.
         let fits = if writes::is_login(command) { self.log.has_room(bytes, 5) } else { has_room };
         let own = self.disk_problem(self.id).filter(|problem| {
             (!fits && problem.refuses_data())

@@ -55,19 +55,20 @@ impl DiskLossGuard {
         Ok(found)
     }
 
-    /// Creates the incomplete-log marker file. Blocks.
+    /// Creates the incomplete-log marker file. Does blocking I/O.
     pub(crate) fn mark(&self) -> io::Result<()> {
         self.files.create(&self.dir.join(MARKER))?.sync()?;
         self.files.sync_dir(&self.dir)
     }
 
-    /// Records that acknowledged entries are missing. The server must be admitted and catch up again.
+    /// Records that this server has lost log entries that it acknowledged. The leader must readmit it to replication, and it must catch up
+    /// again.
     pub(crate) fn set_incomplete(&self) {
         let mut inner = self.inner.lock();
         (inner.state, inner.only_peer) = (State::NotAdmitted, None);
     }
 
-    /// Removes the marker file from `dir`, so that the server starts as a voter with the log it has. Blocks.
+    /// Removes the incomplete-log marker file from `dir`, so that the server starts as a voter with the log that it has. Does blocking I/O.
     pub(crate) fn remove_marker(files: &dyn Files, dir: &std::path::Path) -> io::Result<()> {
         if files.list(dir)?.iter().any(|name| name == MARKER) {
             files.remove(&dir.join(MARKER))?;
@@ -90,8 +91,8 @@ impl DiskLossGuard {
         inner.state == State::Complete || inner.only_peer == Some(candidate)
     }
 
-    /// Marks an admission request, or the end of catch-up, as in progress.
-    /// Returns false if one already is. Otherwise the caller must later call [`Self::end_request`].
+    /// Allows only one admission step at a time: asking the leader for admission, or finishing the catch-up. Returns false if a step is in
+    /// progress. Otherwise the caller must later call [`Self::end_request`].
     pub(crate) fn begin_request(&self) -> bool {
         !std::mem::replace(&mut self.inner.lock().requesting, true)
     }
@@ -109,7 +110,7 @@ impl DiskLossGuard {
         }
     }
 
-    /// Whether `applied` reaches this server's catch-up target.
+    /// Whether this server is catching up and the applied index `applied` has reached the target index.
     pub(crate) fn is_reached_by(&self, applied: u64) -> bool {
         matches!(self.inner.lock().state, State::CatchingUp(until) if applied >= until)
     }

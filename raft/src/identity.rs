@@ -86,7 +86,7 @@ impl Stored {
         Some(Self { identity: Identity { cluster, lineage }, agreed: state == "agreed" })
     }
 
-    /// Reads the file in `dir`, if there is one. Blocks.
+    /// Reads the cluster identity file in `dir`, if there is one. Does blocking I/O.
     pub(crate) fn load(files: &dyn Files, dir: &Path) -> Result<Option<Self>, StartError> {
         let path = dir.join(FILE);
         let read = || {
@@ -113,7 +113,7 @@ impl Stored {
         files.sync_dir(dir)
     }
 
-    /// Removes the file, if there is one. Blocks.
+    /// Removes the cluster identity file, if there is one. Does blocking I/O.
     pub(crate) fn remove(files: &dyn Files, dir: &Path) -> io::Result<()> {
         if exists(files, dir)? {
             files.remove(&dir.join(FILE))?;

@@ -35,7 +35,7 @@ impl Lag {
         }
     }
 
-    /// An upper bound for the age of the oldest commit after `applied`; zero if none is known.
+    /// An upper bound on how long the oldest committed entry after index `applied` has been waiting to be applied. Zero if there is none.
     pub(crate) fn behind(&self, applied: u64, now: impl FnOnce() -> Instant) -> Duration {
         if self.commit <= applied {
             return Duration::ZERO;

@@ -1,7 +1,7 @@
-//! Stops a server that was excluded by a quorum recovery.
+//! Stops a server that was excluded when the cluster was recovered from quorum loss.
 //!
-//! Such servers can elect a leader among themselves, and would acknowledge writes that the recovered cluster never sees. A server that
-//! learns of the recovery creates a marker file, exits, and refuses to restart while that file exists.
+//! Excluded servers could elect a leader among themselves, and would acknowledge writes that the recovered cluster never sees. A server
+//! that learns of the recovery creates a marker file and exits. It refuses to restart while that file exists.
 
 use crate::{shared::Shared, storage::Storage};
 use std::{io, sync::Arc};
@@ -19,7 +19,8 @@ fn markers(storage: &Storage) -> io::Result<impl Iterator<Item = (String, u64)>>
         .filter_map(move |name| lineage(&name).map(|n| (name, n))))
 }
 
-/// If the cluster was recovered without this server, returns the new lineage from the marker files. Does blocking I/O.
+/// If the cluster was recovered from quorum loss without this server, returns the recovered cluster's `Identity::lineage`, as recorded in a
+/// marker file. Does blocking I/O.
 pub(crate) fn read(storage: &Storage) -> io::Result<Option<u64>> {
     Ok(markers(storage)?.map(|(_, lineage)| lineage).max())
 }
@@ -32,7 +33,7 @@ pub(crate) fn clear(storage: &Storage) -> io::Result<()> {
     })
 }
 
-/// Shuts the agent down once this server learns of a later recovery.
+/// Shuts the agent down if this server learns that the cluster was recovered from quorum loss without it.
 pub(crate) async fn watch(shared: Arc<Shared>) {
     let lineage = tokio::select! {
         biased;

@@ -19,7 +19,7 @@ use types::{
     command::{Command, Proposal},
 };
 
-/// How many entries before the snapshot are searched for a timestamp at startup.
+/// At startup, the log clock searches this many log entries before the snapshot for a timestamp to resume from.
 const SEARCH_ENTRIES: u64 = 64;
 
 #[derive(Clone, Copy)]
@@ -40,8 +40,8 @@ pub(crate) struct LogClock {
     anchor: Mutex<Option<Anchor>>,
 }
 
-/// Whether `command` needs wall time, because its timestamp is shown to users or compared with wall clocks, as for tokens and
-/// peerings.
+/// Whether `command` must be stamped with wall-clock time. ACL and peering commands must, because their timestamps are shown to users or
+/// compared with wall clocks.
 pub(crate) fn has_wall_time(command: &Command) -> bool {
     match command.unwrapped() {
         Command::Acl(_) | Command::Peering(_) => true,
@@ -96,8 +96,8 @@ impl LogClock {
             return own.now();
         }
         let wall = self.wall.unix_ms();
-        // Reset to wall time only if every stored deadline has passed on both clocks.
-        // Otherwise an expired lock delay could become active again.
+        // Reset the log clock to wall time only if every stored deadline has passed on both clocks. Otherwise an expired lock delay could
+        // become active again.
         let is_pending = |now: &u64| last_deadline().is_some_and(|deadline| deadline > wall.min(*now));
         let ms = anchor.map(Anchor::now).filter(is_pending).unwrap_or(wall);
         *anchor = Some(Anchor { term, ms, at: Instant::now() });

@@ -26,7 +26,8 @@ pub(crate) fn missing(recorded: Option<LogEnd>, found: LogEnd, has_snapshot: boo
     Some(description)
 }
 
-/// Whether the remaining data shows this server as the only voter, so no peer can have the missing entries. Blocks.
+/// Whether the surviving log and snapshot list this server as the only voter, in which case no peer can have the lost entries. Does
+/// blocking I/O.
 pub(crate) fn is_only_voter(
     config: &RaftConfig,
     segments: &Segments,

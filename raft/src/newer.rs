@@ -28,7 +28,8 @@ impl Newer {
         (format > self.supported).then(|| needs(format, self.supported))
     }
 
-    /// Checks entries before they are appended. Returns whether any has an unsupported format, and remembers that.
+    /// Returns whether any of `entries`, which are about to be appended, has a newer format than this server supports. If so, records that
+    /// the log holds such an entry.
     pub(crate) fn is_in(&self, entries: &[crate::type_config::Entry]) -> bool {
         let newer = |data: &Data| of_message(&data.0) > self.supported;
         let found = entries.iter().any(|e| matches!(&e.payload, EntryPayload::Normal(data) if newer(data)));

@@ -40,7 +40,7 @@ pub(crate) struct Ready {
 }
 
 impl Opened {
-    /// Loads the snapshots, the log and the markers. Blocks.
+    /// Loads the snapshots, the log and the marker files from the Raft directory. Does blocking I/O.
     pub(crate) fn find(config: &RaftConfig, storage: &Storage) -> Result<Self, StartError> {
         let (files, dir) = (storage.files.clone(), &storage.dir);
         let io = |source| StartError::Io { path: dir.clone(), source };
@@ -82,7 +82,7 @@ impl Opened {
         // Record where the log now ends only after `DiskLossGuard` has persisted any loss of entries.
         // Otherwise a crash could hide that loss.
         segments.mark_end();
-        // The identity belongs to the log, so discard it if the log is empty.
+        // A server without a log or snapshot belongs to no cluster, so discard any stored cluster identity.
         if pristine {
             Stored::remove(&*storage.files, dir).map_err(io)?;
             left_out::clear(storage).map_err(io)?;

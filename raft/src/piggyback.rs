@@ -9,8 +9,8 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a request that carries only a commit index waits for a request with entries to replace it.
-/// It waits only during a burst of writes.
+/// During a burst of writes, an `AppendEntries` request that carries only the commit index is delayed this long, in case a request with
+/// entries can replace it.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// Drops commit-only requests that are superseded within [`COMMIT_DELAY`].
@@ -43,7 +43,8 @@ mod tests {
         type_config::{Entry, LogId, Payload, Vote, index},
     };
 
-    /// Plays `script` for 100 ms and returns the append requests sent. Both are `(time in ms, entry count, commit index)`.
+    /// Feeds the requests in `script` through `coalesce` for 100 ms, and returns those that come out. Each request is `(time in ms, entry
+    /// count, commit index)`.
     async fn sent(script: &[(u64, usize, u64)]) -> Vec<(u64, usize, u64)> {
         let start = Instant::now();
         let at = |ms| tokio::time::sleep_until(start + Duration::from_millis(ms));

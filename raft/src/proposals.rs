@@ -19,7 +19,7 @@ use tokio::{
 /// A proposal and the channel for its outcome.
 pub type Queued = (Data, ProgressResponder<C, ClientWriteResult<C>>);
 
-/// Maximum proposals per batch. A full batch does not delay the next one.
+/// Maximum proposals per batch. After a full batch, the next one starts without waiting.
 const BATCH_MAX: usize = 1024;
 /// Maximum time for which an uncommitted batch delays the next batch.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
@@ -36,7 +36,7 @@ pub(crate) async fn run(shared: Arc<Shared>, queue: mpsc::Receiver<Queued>) {
 async fn submit(shared: &Shared, mut queue: mpsc::Receiver<Queued>) {
     let mut commits = shared.raft.watch_commit_progress();
     let mut batch = Vec::new();
-    // The previous batch's size and last log index, and how long the next batch waits at most for it to commit.
+    // The previous batch's size and last log index, and the deadline until which the next batch waits for it to commit.
     let (mut size, mut last, mut until) = (0, 0, Instant::now());
     while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
         if size < BATCH_MAX && batch.len() < BATCH_MAX {
@@ -48,7 +48,8 @@ async fn submit(shared: &Shared, mut queue: mpsc::Receiver<Queued>) {
             batching::fill(&mut batch, BATCH_MAX, &mut queue, Previous { size, overlaps }).await;
         }
         size = batch.len();
-        // The predicted last index is only a batching hint: after a leader change, it may hold another entry or never be reached.
+        // Predict the batch's last log index. This is only a hint for batching: after a leader change, that index may hold another entry or
+        // never be reached.
         (last, until) = (shared.log.last_index() + size as u64, Instant::now() + COMMIT_WAIT);
         for (data, responder) in batch.drain(..) {
             // Submit without yielding, so that openraft receives the proposals together and merges them.

@@ -81,11 +81,11 @@ pub fn inspect(id: ServerId, storage: &Storage) -> Result<Record, RecoveryError>
 pub fn rewrite(id: ServerId, storage: &Storage, servers: &[Server]) -> Result<Record, RecoveryError> {
     let members = build_membership(servers)?;
     let found = find(id, storage)?;
-    // Give the cluster a new identity if the recovery excludes a server, so that it cannot rejoin with a divergent log. With several
-    // surviving servers, always do so: they must all reach the same identity, and some may not know of the excluded server.
+    // Give the cluster a new identity if the recovery excludes a server, so that the excluded server cannot rejoin with a divergent log.
+    // Always do so if several servers survive: they must all reach the same identity, yet some may not know that a server was excluded.
     let leaves_out = servers.len() > 1
         || found.record.membership.servers.iter().any(|old| members.get_node(&old.id).is_none());
-    // If an earlier recovery excluded this server, the identity from this recovery must supersede the identity from that one.
+    // If an earlier recovery excluded this server, the new cluster identity must supersede the one that the earlier recovery created.
     let superseded_by = left_out::read(storage).map_err(RecoveryError::Write)?;
     if let Some(stored) =
         Stored::load(&*storage.files, &storage.dir)?.filter(|_| leaves_out || superseded_by.is_some())

@@ -24,19 +24,21 @@ pub(crate) async fn discard_stalled(raft: RaftHandle, stop: Shutdown) {
     }
 }
 
-/// Takes a Raft snapshot and purges the log after a restore ends, so that a restart need not replay the restore. Its few large entries
-/// would not trigger a snapshot by themselves.
+/// Takes a Raft snapshot and purges the log after each snapshot restore, so that a restart need not replay the restore. A restore consists
+/// of a few large log entries, too few to trigger a snapshot by themselves.
 pub(crate) async fn purge_ended(shared: Arc<Shared>) {
     let mut wanted = shared.published.restores.purge.subscribe();
     let purging = async {
         let mut done = 0;
         while let Ok(upto) = wanted.wait_for(|upto| *upto > done).await.map(|upto| *upto) {
             done = upto;
-            // Wait for openraft's metrics, which show neither the applied index nor the snapshot right after startup.
+            // Wait until openraft's metrics show `upto` as applied. Right after startup, they show neither the applied index nor the
+            // snapshot.
             if shared.raft.metrics().wait_until(|m| index(m.last_applied.as_ref()) >= upto).await.is_err() {
                 return;
             }
-            // Do not force the Raft snapshot: if another restore has started, it should wait rather than include that restore's chunks.
+            // Do not force the Raft snapshot. If another restore has started, the snapshot should be deferred so that it omits that
+            // restore's chunks.
             if let Err(error) = shared.snapshot_up_to(upto, false).await {
                 tracing::warn!(%error, "a restore stays in the Raft log until the next snapshot");
             } else if shared.raft.trigger().purge_log(upto).await.is_err() {

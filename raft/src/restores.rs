@@ -36,7 +36,8 @@ pub struct Restores {
 }
 
 impl Restores {
-    /// Resumes a purge that a restart interrupted. The snapshot at index `snapshot` holds no restore in progress.
+    /// Resumes purging a finished restore's chunks from the log after a restart. `snapshot` is the index of a Raft snapshot that was taken
+    /// while no restore was in progress.
     pub(crate) fn resume(&self, log: &LogStore, snapshot: u64) {
         if let Some(last) = self.purgeable(log, snapshot) {
             self.purge.send_replace(last);
@@ -62,8 +63,8 @@ impl Restores {
         (bytes >= PURGE_BYTES_MIN).then_some(last)
     }
 
-    /// Returns a reason to reject `command` if it would start a restore while another is in progress. Starting one discards the other, even
-    /// if the new archive turns out to be corrupt.
+    /// Returns an error message if `command` would start a snapshot restore while another is in progress. The new restore would discard the
+    /// running one, even if its own archive turned out to be corrupt.
     pub(crate) fn refusal(&self, command: &Command, state: impl FnOnce() -> Arc<Store>) -> Option<Str> {
         let Command::RestoreChunk { id, at: 0, .. } = command else { return None };
         let is_other = state().restore_progress().is_some_and(|(running, _)| running != *id);

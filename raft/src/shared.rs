@@ -52,7 +52,8 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<LogClock>,
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) disks: Disks,
-    /// For each empty-disk server that this leader has admitted, the index that the admitted server must reach before voting.
+    /// The log index that each server must reach before it may vote, for the servers that this leader admitted after they started with an
+    /// empty disk.
     pub(crate) admitted_until: parking_lot::Mutex<BTreeMap<ServerId, u64>>,
     pub(crate) refused_votes: parking_lot::Mutex<RefusedVotes>,
     pub(crate) snapshots: SnapshotDir,
@@ -72,7 +73,7 @@ pub(crate) struct Shared {
     pub(crate) newer: Arc<Newer>,
     /// Set while this server, which cannot continue as leader, is transferring leadership.
     pub(crate) handing_over: AtomicBool,
-    /// Servers with an empty disk, and when each last requested admission.
+    /// The servers that have asked to be admitted to replication after starting with an empty disk, and when each last asked.
     pub(crate) askers: parking_lot::Mutex<BTreeMap<ServerId, Instant>>,
     pub(crate) trips: Arc<RoundTrips>,
     pub(crate) peer_logs: Arc<PeerLogState>,
@@ -124,7 +125,7 @@ impl Shared {
             stop.race(task).await;
         });
     }
-    /// The log clock's time, if this server is the leader and has applied all earlier terms.
+    /// The current time on the log clock, if this server is the leader and has applied all entries from earlier terms.
     pub(crate) fn leader_time(&self) -> Option<u64> {
         let term = self.published.applied_term.load(Ordering::Acquire);
         let leads = {

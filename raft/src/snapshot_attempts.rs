@@ -12,7 +12,8 @@ struct State {
     failures: u64,
 }
 
-/// Shared by snapshot builders and the tasks that request snapshots.
+/// The size and outcome of recent attempts to write a Raft snapshot, shared between the snapshot builders and the tasks that request
+/// snapshots.
 #[derive(Default)]
 pub struct SnapshotAttempts(Mutex<State>);
 

@@ -1,13 +1,14 @@
 //! Ends a replication stream whose next entries have been purged from the log.
 //!
-//! openraft switches to a snapshot only after the stream finishes or fails. Without its entries, the stream sends empty requests that the
-//! follower accepts, so it would do neither.
+//! openraft sends a snapshot only after the stream ends or fails. Left alone, the stream would run forever, because it sends empty requests
+//! that the follower accepts.
 
 use crate::type_config::C;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 
-/// Passes `requests` through. Ends the stream after a request that has no entries although later entries are committed.
+/// Forwards `requests`, and ends the stream once its entries have been purged. The sign of that is an empty request although later entries
+/// are committed.
 pub fn end_when_stale(
     requests: impl Stream<Item = AppendEntriesRequest<C>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<C>> {

@@ -21,7 +21,7 @@ impl TransferLimits {
         self.change(member, |limit| (limit * 7 / 8).max(took * 4));
     }
 
-    /// Records a timeout for a member that still responds to heartbeats.
+    /// Doubles the timeout for `member`, after a request timed out although the member still responds to heartbeats.
     pub(crate) fn timed_out(&self, member: ServerId) {
         self.change(member, |limit| limit * 2);
     }

@@ -4,8 +4,8 @@ use crate::driver::Driver;
 use gossip::{Core, NodeId};
 use std::sync::Arc;
 
-/// Handles a name conflict by probing the other process that has this member's node ID. If that process responds, this member is its clone
-/// and gives up the name.
+/// On each node name conflict, probes the other process that has this member's node ID. If that process responds, this member concludes
+/// that it is a clone and gives up the name.
 pub(crate) async fn watch(driver: Arc<Driver>) {
     let watching = async {
         loop {

@@ -37,7 +37,8 @@ const STREAMS_OUT_MAX: usize = 8;
 pub(crate) const PACKETS_MAX: usize = 4096;
 /// Up to this pool size, the member list is republished immediately after each change.
 const PUBLISH_IMMEDIATELY_MAX: usize = 128;
-/// In a larger pool, the member list is republished at most once per this delay times the pool's size, because readers scan the whole list.
+/// The minimum interval between publications of a large pool's member list, per member. It grows with the pool because readers scan the
+/// whole list.
 const PUBLISH_PAUSE_EACH: Duration = Duration::from_micros(500);
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -47,7 +48,7 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The reason for a push/pull state exchange.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Occasion {
-    /// The protocol core requested the exchange.
+    /// The gossip state machine requested the push/pull.
     Periodic,
     /// Rejoining a member known from an earlier run.
     Rejoin,
@@ -319,7 +320,8 @@ impl Driver {
         }
         while let Some(event) = state.events.pop_front() {
             if self.events.try_send(event).is_err() {
-                // The event receiver is slow or closed. Flag it to resynchronize from the full member list, since it misses this event.
+                // The receiver is slow or closed, so this event is lost. Set a flag that tells the receiver to resynchronize from the full
+                // member list.
                 self.resync.store(true, Ordering::Release);
             }
         }
@@ -444,7 +446,8 @@ impl Driver {
         });
     }
 
-    /// Spawns an outbound push/pull or TCP probe. At the concurrency limit it is skipped instead, since both are repeated periodically.
+    /// Spawns an outbound push/pull or TCP probe. If too many are already running, it is skipped, which is safe because both are repeated
+    /// periodically.
     fn spawn_stream<F>(&self, work: impl FnOnce(Arc<Self>) -> F + Send + 'static)
     where
         F: Future<Output = ()> + Send,

@@ -19,8 +19,8 @@ use types::member::{ClusterId, MemberStatus};
 
 /// Minimum debounce delay before the member snapshot is written.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
-/// Extra delay, per pool member, before the member list is saved.
-/// A long list is costly to write, and a stale one still serves for rejoining.
+/// Extra delay, per pool member, before the member list is saved. Writing a long list is costly, and a stale list is good enough for
+/// rejoining.
 const SNAPSHOT_AFTER_EACH: Duration = Duration::from_millis(50);
 const SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(60);
 
@@ -81,7 +81,7 @@ pub(crate) async fn persist(
         }
         let mut snapshot = driver.snapshot();
         if snapshot.members.is_empty() && !snapshot.left {
-            // No member is known yet, so keep the previous run's members for rejoining, except members that have left.
+            // No live peer is known yet. Keep the previously saved members for rejoining, except those that have left.
             let members = driver.members();
             let left: BTreeSet<_> =
                 members.iter().filter(|m| m.status == MemberStatus::Left).map(|m| &m.name).collect();
@@ -113,7 +113,7 @@ pub(crate) fn note_write(path: &Path, was_failing: bool, result: io::Result<()>)
     result.is_err()
 }
 
-/// Retries saving active keys after a failed write of the keyring file.
+/// Retries saving the keys in use to the keyring file, whenever a write of that file has failed.
 pub(crate) async fn save_keys(driver: Arc<Driver>, path: PathBuf) {
     let saving = async {
         loop {

@@ -161,7 +161,7 @@ async fn a_restart_finds_the_pool_again_unless_it_left() {
     assert_eq!(b.handle.former(), [], "and does not look for other datacenters");
     b.handle.leave().await;
     b.kill().await;
-    // The saved member list is empty at this point, so join and leave again before testing a deliberate rejoin.
+    // The saved member list is now empty. Join and leave again to fill it, so that `rejoin_after_leave` can be tested.
     let b = Agent::start("b", |c| file(c, dir.path())).await;
     b.join(&a).await;
     b.until_alive(2).await;

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use types::Str;
 
 impl Core {
-    /// Returns an earlier run of this member that has another address and may still be running.
+    /// Returns the identity that this member had before a restart at another address, if that process may still be running.
     pub fn predecessor(&self) -> Option<NodeId> {
         self.roster.predecessor(&self.meta)
     }
@@ -19,7 +19,8 @@ impl Core {
         matches!(StreamMessage::decode(body), Ok(StreamMessage::Pong { src, .. }) if src == id)
     }
 
-    /// Yields the name to the original at this address, or reclaims it if `None`.
+    /// Marks this member as a clone of the agent at `original`, which gives up its node name. `None` removes the mark and reclaims the
+    /// name.
     ///
     /// # Errors
     /// The tags would exceed the size limit.

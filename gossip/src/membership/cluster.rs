@@ -53,8 +53,8 @@ impl Core {
         self.cluster() == Some(cluster)
     }
 
-    /// Switches to the cluster that rejected a join, if that cluster has a live server and the current cluster does not. Returns whether
-    /// this member is in the rejecting cluster afterwards.
+    /// Handles a rejected join by switching to the other cluster, if it has a live server and the current cluster has none. Returns whether
+    /// this member is now in the other cluster.
     pub fn follow(&mut self, now: Duration, refusal: &Refusal) -> bool {
         refusal.has_servers
             && refusal.datacenter == self.meta.datacenter()
@@ -66,8 +66,8 @@ impl Core {
             return;
         }
         if self.claim.replace(claim).is_some_and(|old| old.cluster != claim.cluster) {
-            // Switch clusters. Forget the old cluster's dead members, and take a new identity: the old one may be blocked in the new
-            // cluster.
+            // This member is switching clusters. Forget the old cluster's dead members. Also take a new SWIM identity, because the new
+            // cluster may have excluded the current one.
             self.roster.reap(now, Duration::ZERO, Duration::ZERO);
             self.reported_bump = self.reported_bump.max(self.id().bump() + 1);
             self.supersede_reported_identity(now);
@@ -116,7 +116,7 @@ impl Core {
             .is_none_or(|own| !own.has_log && self.servers(newer).iter().all(|s| s.cluster != own.cluster))
     }
 
-    /// Whether `member` is known as a live member or as a server.
+    /// Whether this member may follow `member` into another cluster, which requires it to be a known live member or a known server.
     fn is_followed(&self, member: &NodeId) -> bool {
         let known = self.roster.node(&member.key()).filter(|n| n.id.same_member(member));
         known.is_some_and(|n| n.meta.as_ref().is_some_and(|m| n.active || m.claim.is_some_and(|c| c.has_log)))
@@ -141,7 +141,7 @@ impl Core {
     pub(super) fn refusal_of(&self, meta: &Meta, newer: &[SyncEntry<'_>]) -> Option<Refusal> {
         let claim = meta.claim.filter(|claim| Some(claim.cluster) != self.cluster())?;
         let datacenter = meta.datacenter();
-        // Accept a member of another datacenter that has no Raft log, because it may yet switch to the right cluster.
+        // A member of another datacenter is refused only if it holds a Raft log. Any other member may yet switch to the right cluster.
         let ours = self.conflicting_cluster(&datacenter, claim.cluster, newer)?;
         (claim.has_log || datacenter == self.meta.datacenter()).then(|| Refusal {
             name: meta.name.clone(),
@@ -208,7 +208,7 @@ impl Core {
         if theirs == self.cluster() {
             return Ok(());
         }
-        // Earlier releases send no cluster ID of their own, but the server records in their state may contain a cluster ID.
+        // A peer on an earlier release sends no cluster ID, so also look for one in the server records that it sent.
         let servers = self.servers_in(entries);
         let claims = theirs.filter(|_| is_local).map(|cluster| (&datacenter, cluster));
         let conflict = claims.into_iter().chain(servers.iter().map(|s| (&s.datacenter, s.cluster))).find_map(

@@ -31,7 +31,7 @@ impl Core {
             return;
         }
         self.leave = Leave::Announcing { until: now + self.timing.leave_propagate };
-        // Cannot fail, because the same tags fit before.
+        // Publishing cannot fail, because the same tags were within the size limit before.
         let _ = self.publish(self.tags.clone(), true);
     }
 

@@ -170,7 +170,7 @@ impl Core {
                 if target == self.id() {
                     // Refute the force-leave by publishing a newer record.
                     if self.leave == Leave::No && version >= self.meta.version {
-                        // Cannot fail, because the same tags fit before.
+                        // Publishing cannot fail, because the same tags were within the size limit before.
                         let _ = self.publish(self.tags.clone(), false);
                     }
                 } else if self.force(now, &target, version, prune) {

@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, mem::take, time::Duration};
 
 /// Maximum joins per batch. Fetching the member records of a larger batch could overflow a socket's buffer.
 const BATCH_MAX: usize = 256;
-/// A member that was invited to a push/pull passes the invitation on if it learned at least this many new members from it.
+/// After a push/pull that a peer requested, a member invites others to a push/pull if it learned at least this many new members.
 const INVITATION_ADDED_MIN: usize = BATCH_MAX / 4;
 /// Gossip intervals to wait for a batch's member records before relaying the batch anyway.
 const RECORDS_WAIT: u32 = 5;
@@ -26,7 +26,7 @@ const PAUSE_GROWTH: u32 = 5;
 pub(super) enum Via {
     /// From a gossiped update.
     Gossip,
-    /// From a state exchange with a member that was not known to be alive.
+    /// The member was learned in a push/pull with a peer that was not known to be alive.
     Introduction,
     /// The member was seen in a packet header or a routine push/pull, so announcing its join is not this member's job.
     Incidental,
@@ -48,21 +48,21 @@ pub(super) struct Joins {
     /// More members joined than fit in a batch.
     overflow: bool,
     release_at: Option<Duration>,
-    /// When the last batch was announced, and the backoff before the next batch.
+    /// When the last batch of joins was announced, and the delay before the next batch.
     released: Option<(Duration, Duration)>,
     /// The joiners in the last announced batch. Some of the pool does not know these members yet.
     newcomers: BTreeSet<NodeId>,
     /// New members that we saw before their join batch arrived. We must still relay them with that batch.
     early: BTreeSet<NodeId>,
-    /// Joins to relay once their records arrive, or at `batch_at` at the latest.
+    /// Newly joined members to relay to others. They are relayed once their names and tags have arrived, or at `batch_at` at the latest.
     batch: BTreeSet<NodeId>,
     batch_at: Option<Duration>,
     next_batch: Duration,
     invitation: Option<Invitation>,
-    /// The sender of the last accepted invitation.
+    /// The member whose invitation to a push/pull was accepted most recently.
     inviter: Option<NodeId>,
     next_accept: Duration,
-    /// Recently relayed joins, which are only piggybacked on other messages.
+    /// Recently relayed join announcements. They are repeated only by piggybacking on other messages.
     pub(super) repeats: Queue,
 }
 
@@ -87,7 +87,7 @@ impl Core {
         }
     }
 
-    /// As [`Self::receive_update`], in a large pool.
+    /// The variant of [`Self::receive_update`] for large pools, in which joins are relayed in batches.
     pub(super) fn receive_batched(&mut self, now: Duration, update: &Member<NodeId>, via: Via) {
         let id = *update.id();
         if update.state() != State::Alive {
@@ -120,7 +120,8 @@ impl Core {
         }
     }
 
-    /// If a member changes its tags before its join was announced, announces the join now, because peers drop the tags of unknown members.
+    /// Announces a member's join immediately if its tags change while the announcement is pending. Peers would drop the tags of an unknown
+    /// member.
     pub(super) fn announce_early(&mut self, record: &[u8]) {
         let Ok(id) = Reader::new(record).node() else { return };
         let unannounced = self.joins.early.remove(&id) || self.joins.held.contains(&id);
@@ -179,7 +180,8 @@ impl Core {
     fn send_batch(&mut self, now: Duration) {
         self.joins.next_batch = now + self.timing.gossip_interval;
         let batch = take(&mut self.joins.batch);
-        // Clear the set of early joiners when it is full. Otherwise members whose batch never arrived would occupy it forever.
+        // `early` holds members that were seen before their join announcement. Clear it when it is full, because members whose announcement
+        // never arrives would stay in it forever.
         if self.joins.early.len() >= BATCH_MAX {
             self.joins.early.clear();
         }
@@ -216,7 +218,8 @@ impl Core {
         let mut after =
             after.filter(|n| !batch.contains(&n.id) && !self.suspicions.contains_key(&n.id)).peekable();
         let successor = after.peek().map(|node| node.id);
-        // Also pick the next member that did not join recently. A recent joiner may already know the batch, and would then not relay it.
+        // Also relay the batch of joins to the next long-standing member in address order. A member that joined recently may already know
+        // these joins, and would then not relay them.
         let started = self.roster.run(&own).map_or(now, |node| node.since.time());
         let settled = started.max(now.saturating_sub(self.timing.join_pause(self.members_alive()) * 2));
         let elder = after.find(|node| node.since.time() <= settled).map(|node| node.id);
@@ -243,8 +246,8 @@ impl Core {
         }
     }
 
-    /// Records that a push/pull with `peer` discovered `added` members.
-    /// If `peer` had sent an invitation and `added` is large, passes it on.
+    /// Handles the end of a push/pull in which `peer` told us of `added` new members. If `peer` had invited us to it and `added` is large,
+    /// invites other members to a push/pull in turn.
     pub(super) fn exchanged(&mut self, now: Duration, peer: NodeId, added: usize) {
         if self.joins.inviter.take_if(|inviter| *inviter == peer).is_some() && added >= INVITATION_ADDED_MIN {
             self.invite(now);

@@ -53,7 +53,7 @@ pub(super) struct Relay {
 }
 
 impl Core {
-    /// Tells the foca library about only the members in `ids`, which controls whom it probes.
+    /// Replaces the member list of foca, the SWIM library, with `ids`. This controls which members foca probes.
     fn stage(&mut self, now: Duration, ids: &[NodeId]) {
         self.with_foca(now, |foca, sink| {
             foca.apply_many(ids.iter().copied().map(Member::alive), false, &mut *sink)?;
@@ -66,7 +66,8 @@ impl Core {
         });
     }
 
-    /// Starts or stops foca's probe cycle. foca probes only while it knows a peer, so it is given one peer if the pool has any.
+    /// Starts or stops the probe cycle of foca, the SWIM library. foca probes only while it knows a peer, so it is told of one if the pool
+    /// has any.
     pub(super) fn start_or_stop_probing(&mut self, now: Duration) {
         if (self.members_alive() > 1) != (self.foca.num_members() > 0) {
             let peer = self.random_peers(1, None);
@@ -112,7 +113,7 @@ impl Core {
                 view.push(id);
                 self.stage(now, &view);
                 self.output(Output::Ping { id, number: self.probe.number });
-                // Allow the full time for acks, even if this process was stalled.
+                // Give the indirect and TCP probes their full time to be acknowledged, even if this process was stalled.
                 let wait = self.timing.probe_interval.saturating_sub(self.timing.probe_timeout);
                 self.probe.fails_at = self.probe.fails_at.max(now + wait + self.lag.slack());
             } else if pending.is_some() {
@@ -121,7 +122,7 @@ impl Core {
                 let view = self.random_peers(1, None);
                 self.stage(now, &view);
             }
-            // Deliver the probe's timer to foca, which needs it even if the probe was acknowledged.
+            // Pass the expired probe timer to foca, which needs the event even if the probe was acknowledged.
             self.with_foca(now, |foca, sink| foca.handle_timer(timer, sink));
             if pending.is_some() {
                 return;
@@ -199,8 +200,8 @@ impl Core {
     fn probe_failed(&mut self, now: Duration) {
         let Some((id, incarnation)) = self.probe.target.filter(|_| self.probe.pending) else { return };
         self.counters.probes_failed += 1;
-        // Members that relay an indirect probe send a nack if the target is silent, so missing nacks suggest that the fault is local. That
-        // does not apply after a refused TCP connection, which proves that our network works.
+        // Degrade local health for each missing nack. A member that relays an indirect probe sends a nack if the target is silent, so
+        // missing nacks suggest a local fault. Skip this after a refused TCP connection, which proves that our network works.
         if !self.probe.refused {
             let Probe { ping_reqs, nacks, .. } = self.probe;
             self.awareness.worse(if ping_reqs > 0 { ping_reqs.saturating_sub(nacks) } else { 1 });

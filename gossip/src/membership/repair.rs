@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Above this many suspects, anti-entropy repair is skipped, because the membership is about to change anyway.
 const SETTLED_SUSPECTS_MAX: usize = 16;
 
-/// The state of the comparison between our member list's digest and those of other members, since our list last changed.
+/// Tracks whether other members' digests of the member list differ from ours, to decide when to repair. It is reset when our list changes.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Repair {
     digest: u64,
@@ -20,7 +20,7 @@ pub(super) struct Repair {
 }
 
 impl Core {
-    /// Compares our view's digest with that of a packet's sender.
+    /// Compares the digest of our member list with the `digest` that `src` sent, to detect that the two lists have diverged.
     pub(super) fn compare(&mut self, now: Duration, src: NodeId, digest: u64) {
         let ours = self.roster.digest();
         if ours != self.repair.digest {
@@ -47,9 +47,10 @@ impl Core {
         }
     }
 
-    /// Runs `learn`, which may add members, without restarting the timer that waits for the member list to become stable.
+    /// Runs `learn`, which may add members, without postponing anti-entropy repair.
     ///
-    /// In a large pool, a member that discovers missed joins one by one would otherwise never start a repair.
+    /// A repair normally waits until the member list is stable. In a large pool, a member that discovers missed joins one by one would
+    /// never reach that point.
     pub(super) fn incidentally(&mut self, learn: impl FnOnce(&mut Self)) {
         let is_current = self.repair.digest == self.roster.digest();
         learn(self);

@@ -20,7 +20,7 @@ const FEW_SUSPECTS: usize = 8;
 const UPDATE_BYTES: usize = 20;
 /// Members per `Feed` response to an announcement. This many fit in a packet even with IPv6 addresses.
 const FEED_MEMBERS: usize = 38;
-/// Maximum consecutive suspects to skip when searching for the successor.
+/// Maximum number of consecutive suspected members to skip when looking for the next member in address order.
 pub(super) const SUCCESSORS_MAX: usize = 8;
 
 impl Core {
@@ -135,7 +135,7 @@ impl Core {
         self.send(header.dst.addr(), &packet);
     }
 
-    /// Fills spare room with recently relayed joins, and returns how many were added.
+    /// Fills the remaining space in the packet `out` with recently relayed join announcements, and returns how many were added.
     fn repeat_joins(&mut self, out: &mut Vec<u8>) -> u16 {
         if !self.broadcasts.is_empty() {
             return 0;

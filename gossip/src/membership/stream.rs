@@ -124,7 +124,7 @@ impl Core {
             let is_known = theirs.peek().is_some_and(|e| {
                 (e.id, e.incarnation, e.state) == (node.id, node.incarnation, state) && e.record == record
             });
-            // Always include servers, because the peer uses them to check the cluster ID.
+            // Skip members that the peer already knows, except servers: the peer needs their records to check the cluster ID.
             if is_known && !node.meta.as_ref().and_then(|m| m.claim).is_some_and(|claim| claim.has_log) {
                 continue;
             }
@@ -201,11 +201,11 @@ impl Core {
         Ok(StreamAnswer { body, keys_changed })
     }
 
-    /// Returns a rejection if the peer's state must not be merged, or not yet.
+    /// Returns the encoded response that rejects a push/pull, if the peer's state must not be merged now.
     fn reject_state(&mut self, now: Duration, entries: &[SyncEntry<'_>], join: bool) -> Option<Vec<u8>> {
         let peer = Meta::decode(entries.first()?.record).ok()?;
-        // Reject an unknown peer that is trying to reconnect to another agent that used to have our address.
-        // Merging would join two unrelated pools.
+        // Reject an unknown peer that is trying to reconnect to the previous owner of our address. Merging its state would join two
+        // unrelated pools.
         let own = self.id();
         let seeks_another = entries.iter().any(|e| e.id.key() == own.key() && !e.id.same_member(&own));
         let shares_cluster = self.claim.is_some() && self.cluster() == peer.claim.map(|claim| claim.cluster);
@@ -221,7 +221,8 @@ impl Core {
         }
         let knows_clusters = peer.format() >= CLUSTER_FORMAT;
         match self.check_cluster(now, entries, join) {
-            // The peer must adopt a cluster ID before merging, so that concurrent joins cannot put it in two clusters.
+            // A peer without a cluster ID must adopt ours and retry before any state is merged. Otherwise concurrent joins could put it in
+            // two clusters.
             Ok(()) => {
                 let is_new = knows_clusters && peer.claim.is_none() && self.claim.is_some();
                 (is_new && peer.datacenter() == self.meta.datacenter()).then_some(())?;
@@ -234,7 +235,8 @@ impl Core {
                     theirs: refusal.ours,
                     ..(*refusal).clone()
                 };
-                // Report the refusal only if the peer's cluster has servers. Otherwise the peer may be about to switch to ours.
+                // Warn the operator only if the peer's cluster has a live server. If it has none, the peer may be about to switch to our
+                // cluster.
                 if refusal.has_servers {
                     self.output(Output::Refused(refusal));
                 }

@@ -114,7 +114,7 @@ impl Core {
         }
         let alone = self.members_alive() == 1;
         if !alone {
-            // Try a failed member with an `Announce`, which it answers even if it has restarted with a new identity.
+            // Send an `Announce` to a random failed member, in case it is back. It answers even if it has restarted with a new identity.
             let chosen = failed[self.rng.random_range(0..failed.len())];
             self.send_message(chosen, Message::Announce);
         }

@@ -3,9 +3,9 @@
 use crate::NodeId;
 use std::{collections::BTreeMap, time::Duration};
 
-/// Number of consecutive TCP-only probes, of one member or overall, that triggers a warning.
+/// A warning is logged after this many consecutive probes succeed only over TCP, whether of one member or of all members together.
 const STREAK: u8 = 3;
-/// Maximum members whose streaks are tracked.
+/// Maximum number of members for which consecutive TCP-only probes are counted.
 const TRACKED_MAX: usize = 64;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 

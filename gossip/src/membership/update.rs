@@ -10,7 +10,7 @@ use std::time::Duration;
 const CONFIRMED_SUSPECTS_MAX: usize = 256;
 /// About this many members send final pings to a suspect before declaring it failed.
 const FINAL_PING_SENDERS: usize = 64;
-/// Number of final pings per member, one probe timeout apart.
+/// How many last-chance pings a member sends to a suspect, one probe timeout apart, before declaring it failed.
 const FINAL_PINGS: u32 = 3;
 
 impl Core {
@@ -44,8 +44,8 @@ impl Core {
         }
         if let Some((old, was_active, _)) = known.filter(|(old, ..)| *old != id) {
             self.forget_run(&old);
-            // Skip the rename if a failed member is rejoining, because it would emit a second failure event.
-            // The call to `up` below handles that case.
+            // Record the member's new identity, unless a failed member is rejoining. In that case `renamed` would emit a second failure
+            // event, so the call to `up` below records the identity instead.
             if was_active || state == State::Down {
                 self.roster.renamed(id, now);
             }
@@ -85,14 +85,15 @@ impl Core {
     fn start_suspicion(&mut self, now: Duration, id: NodeId, incarnation: Incarnation) {
         let members = self.members_alive();
         let mut suspicion = Suspicion::new(incarnation, now, &self.timing, members);
-        // Randomly select this member to ping the suspect, so that about three members do for each confirmation needed. A ping that times
-        // out confirms the suspicion.
+        // Ping the suspect with a probability such that about three members do so for each confirmation that is needed. If our ping times
+        // out, we confirm the suspicion.
         if self.rng.random_range(0..members.max(1)) < 3 * (Suspicion::wanted(&self.timing, members) + 1) {
             suspicion.ping_deadline =
                 Some(now + self.timing.probe_timeout * self.awareness.factor() + self.lag.slack());
             self.poke(id, incarnation);
         }
-        // Schedule final pings: on a lossy link, the suspect may have missed the suspicion, or we may have missed its refutation.
+        // Some members also send last-chance pings before the suspicion expires. On a lossy link, the suspect may not have heard of the
+        // suspicion, or we may have missed its refutation.
         if self.rng.random_range(0..members.max(1)) < FINAL_PING_SENDERS {
             suspicion.final_ping = Some(self.timing.probe_timeout * FINAL_PINGS);
         }
@@ -130,7 +131,8 @@ impl Core {
         }
     }
 
-    /// Confirms suspicions whose ping timed out, and declares suspects failed once their suspicion expires.
+    /// Runs the suspicion timers. Confirms a suspicion if our ping to the suspect timed out, and declares the suspect failed if the
+    /// suspicion has expired.
     pub(super) fn check_suspicions(&mut self, now: Duration, late: bool) {
         if self.next_suspicion_check > now {
             return;
@@ -155,7 +157,8 @@ impl Core {
                 }
                 self.poke(id, incarnation);
             } else if expired {
-                // Skip any overdue final ping, because waiting for its ack would exceed the configured timeout.
+                // The suspicion has timed out, so declare the member dead. An overdue last-chance ping is skipped, because waiting for its
+                // ack would exceed the configured timeout.
                 self.update(now, &Member::new(id, incarnation, State::Down), true);
                 self.send_message(id, foca::Message::TurnUndead);
             } else if let Some(suspicion) = self.suspicions.get_mut(&id) {
@@ -172,8 +175,8 @@ impl Core {
             self.suspicions.values().map(Suspicion::due).min().unwrap_or(Duration::MAX);
     }
 
-    /// Whether our suspicion of `id` is probably caused by a local problem: we still receive packets, yet no other member has confirmed it.
-    /// The suspicion timeout is then multiplied by Lifeguard's local health factor.
+    /// Whether our suspicion of `id` is probably a false alarm caused by this member: we still receive packets, yet no other member has
+    /// confirmed the suspicion. In that case the suspicion timeout is extended by Lifeguard's local health factor.
     fn is_likely_local_fault(&self, now: Duration, id: &NodeId) -> bool {
         let longest = self.timing.suspicion_bounds(self.members_alive()).0 * self.awareness.factor();
         self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX
@@ -200,14 +203,14 @@ impl Core {
     }
 
     fn apply_self_update(&mut self, now: Duration, update: Member<NodeId>) {
-        // Refute only until our own graceful leave has been broadcast.
+        // Refute a report about this member, unless its graceful leave has already been broadcast.
         if matches!(self.leave, Leave::No | Leave::Announcing { .. }) {
             self.with_foca(now, |foca, sink| foca.apply_many(std::iter::once(update), false, sink));
         }
     }
 
-    /// Raises this member's generation counter above any that the pool knows for our address.
-    /// That is needed after a clock rollback or data loss.
+    /// Raises this member's generation counter above the highest one that other members have reported for our address. This is needed after
+    /// a clock rollback or data loss.
     pub(super) fn supersede_reported_identity(&mut self, now: Duration) {
         let own = self.id();
         if self.reported_bump > own.bump()

@@ -91,8 +91,8 @@ impl<'a> Attack<'a> {
 
     /// Runs the nemesis's liveness check, if any, and returns a success message.
     ///
-    /// Call it before the workload starts.
-    /// The check makes a follower catch up from the Raft log, which the workload would cause to be compacted.
+    /// Call it before the workload starts. The check needs a follower to catch up from the Raft log, and the workload's writes would cause
+    /// that log to be compacted.
     ///
     /// # Errors
     /// The check cannot be set up.

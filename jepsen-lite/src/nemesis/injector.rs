@@ -52,7 +52,7 @@ impl<'a> Injector<'a> {
         Ok(Some(match self.kind {
             Nemesis::None => return Ok(None),
             Nemesis::Kill => {
-                // Make the first round kill all servers, so that only data on disk survives.
+                // Skip ahead so that the first round kills all servers. Only data on disk survives that.
                 self.round += usize::from(self.round == 0) * 3;
                 self.claimed = self.victims(4);
                 self.claimed.retain(|n| self.processes.claim_to_stop(*n));
@@ -109,7 +109,7 @@ impl<'a> Injector<'a> {
         }))
     }
 
-    /// Heals this nemesis's fault, and starts the stopped servers that no other nemesis holds.
+    /// Heals this nemesis's fault, and restarts stopped servers unless another nemesis has claimed them.
     pub(super) fn heal(&mut self) -> Result<()> {
         let servers = &self.cluster.servers;
         let healed = match self.kind {
@@ -274,8 +274,8 @@ impl<'a> Injector<'a> {
         let victim = self.leader_or_any();
         let server = &self.cluster.servers[victim];
         let (epoch, open) = (serving(server)?, server.usage().ok()?.descriptors);
-        // `RLIMIT_NOFILE` bounds the highest descriptor number,
-        // so with a limit of 3 nothing can be opened even after a descriptor is closed.
+        // `RLIMIT_NOFILE` bounds the highest descriptor number. With a limit of 3, the server cannot open anything, even after it closes a
+        // descriptor.
         let limit = if self.round % 4 < 2 { 3 } else { open + 2 };
         self.limited = Some((victim, epoch, server.limit_descriptors(epoch, limit)?));
         Some(format!("limit of {limit} descriptors for {}, which has {open} open", server.name))
@@ -321,7 +321,8 @@ impl<'a> Injector<'a> {
                 let Ok((Some(configuration), _)) = read else { return false };
                 configuration["Servers"].as_array().is_some_and(|all| all.iter().all(|s| s["Node"] != **name))
             };
-            // Check again after a write, because only a successful write proves that the configuration without this server is committed.
+            // The server's removal from the Raft configuration may not be committed yet. A successful write proves that it is, so write a
+            // key and check again.
             is_absent(&mut client)
                 && matches!(client.send("PUT", "/v1/kv/jepsen/left", name).done(), Done::Yes(_))
                 && is_absent(&mut client)
@@ -329,7 +330,8 @@ impl<'a> Injector<'a> {
     }
 }
 
-/// Returns a server's process epoch if it has finished starting. A server that is still starting may exit if it lacks resources.
+/// Returns the ID (epoch) of the server's current process, if it responds over HTTP. A server that is still starting may exit if it lacks
+/// resources.
 fn serving(server: &Server) -> Option<u32> {
     let epoch = server.epoch()?;
     let reply = Client::new(server.http(), Duration::from_secs(1)).send("GET", "/v1/status/leader", "");

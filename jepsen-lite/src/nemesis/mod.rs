@@ -122,7 +122,7 @@ impl Nemesis {
         match self {
             Self::Partition | Self::Delay | Self::Loss | Self::Membership | Self::Replay => 2,
             Self::None | Self::Kill | Self::Pause | Self::Clock | Self::DiskFull | Self::Descriptors => 1,
-            // The progress checks of these nemeses stop a server.
+            // The liveness checks of these nemeses stop one server, and the others must still form a quorum.
             Self::SlowDisk | Self::Bandwidth => 3,
         }
     }

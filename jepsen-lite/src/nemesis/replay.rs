@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// After this many replayed packets, a server must have reported a rejection.
+/// Once this many gossip packets have been replayed, at least one server must have reported rejecting a replay.
 const REPEATED_MIN: u64 = 20;
 
 pub(super) struct Replay<'a> {

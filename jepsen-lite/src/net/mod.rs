@@ -132,7 +132,7 @@ fn within<T: Send>(space: &str, work: impl FnOnce() -> Result<T> + Send) -> Resu
     done.map_err(|_panic| anyhow::anyhow!("work in namespace {space} panicked"))?
 }
 
-/// Removes the namespaces left by killed runs, whose process no longer exists.
+/// Removes the network namespaces left behind by test runs that were killed.
 fn remove_orphans() {
     for name in std::fs::read_dir("/run/netns").into_iter().flatten().flatten().map(|e| e.file_name()) {
         let name = name.to_string_lossy();

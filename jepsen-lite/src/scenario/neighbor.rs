@@ -12,7 +12,7 @@ const MARKER: &str = "/v1/kv/jepsen/cluster";
 
 /// The agents that belong to one cluster.
 struct Side {
-    /// The cluster's number, which it stores under [`MARKER`].
+    /// The cluster's number, which is also stored in its KV store under [`MARKER`].
     number: usize,
     /// The currently running agents.
     agents: Vec<usize>,
@@ -21,7 +21,8 @@ struct Side {
 }
 
 impl Side {
-    /// Looks for a member, Raft peer, node or value of the other cluster. Unresponsive agents are skipped.
+    /// Checks whether this cluster's agents list a member, Raft peer, node or KV value from the other cluster. Unresponsive agents are
+    /// skipped.
     fn foreign(&self, stage: &Stage<'_>) -> Verdict {
         for &n in &self.agents {
             let (get, at) =
@@ -58,7 +59,7 @@ fn stay_apart(stage: &Stage<'_>, sides: &[Side; 2], after: &str) -> Verdict {
     }
 }
 
-/// Moves the address of agent `n` from the first cluster to a new agent of the second.
+/// Gives the address of agent `n`, which is in the first cluster, to a new agent in the second cluster.
 fn reuse(stage: &Stage<'_>, [first, second]: &mut [Side; 2], n: usize, name: &str) -> Result<()> {
     stage.cluster.reuse_address(n, name, second.number)?;
     first.agents.retain(|agent| *agent != n);
@@ -102,7 +103,8 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
         return Ok(found);
     }
 
-    // Give a failed server's address to a new server of the second cluster. The first cluster keeps probing and replicating to it.
+    // Give a failed server's address to a new server of the second cluster. The first cluster keeps sending probes and Raft traffic to that
+    // address.
     let failed = SERVERS - 1;
     stage.cut(failed, 0..failed);
     reuse(stage, &mut sides, failed, "new-server")?;

@@ -67,7 +67,8 @@ fn rounds(stage: &Stage<'_>, watchers: &[Watcher<'_>]) -> Result<Verdict> {
         if let found @ Some(_) = change(stage, watchers, other, value)? {
             return Ok(found);
         }
-        // Give the next queries time to block on a server. A query still in flight must see the change too.
+        // Give the next blocking queries time to reach a server before it is cut off. A query that is still in flight must also see the
+        // change.
         std::thread::sleep(5 * STEP);
         stage.cut(silent, 0..cluster.agents().count());
         if let Some(late) = change(stage, watchers, other, value + 1)? {

@@ -30,7 +30,7 @@ struct Resource {
     of: fn(&Usage) -> u64,
     /// The unit for printing.
     unit: u64,
-    /// The largest increase between two quarters of a run that counts as noise.
+    /// The largest growth from one quarter of the soak test to the next that is ignored as noise.
     noise: u64,
     survives_restarts: bool,
 }

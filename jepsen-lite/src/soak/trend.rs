@@ -8,7 +8,7 @@ pub const SAMPLES_MIN: usize = 12;
 /// The percentage by which a quarter's minimum must exceed the earlier minimum to count as growth.
 const RISE_PERCENT: u64 = 2;
 
-/// The minima of the last three quarters of a series.
+/// The minimum value in each of the second, third and fourth quarters of a series of samples.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Trend(pub [u64; 3]);
 
@@ -21,7 +21,7 @@ impl Trend {
         (len >= SAMPLES_MIN).then(|| Self([1, 2, 3].map(minimum)))
     }
 
-    /// Whether the minimum rises by more than `noise` from each quarter to the next.
+    /// Whether the series keeps growing: each quarter's minimum exceeds the previous one's by more than both `noise` and `RISE_PERCENT`.
     pub fn grows(self, noise: u64) -> bool {
         self.0.windows(2).all(|pair| pair[1] > pair[0] + noise.max(pair[0] * RISE_PERCENT / 100))
     }

@@ -82,7 +82,7 @@ impl<'a> Expected<'a> {
         Ok(Self { cluster, format, servers, client: stored::answers(client, AGENT, ""), rewrites: 0 })
     }
 
-    /// Rewrites config entries through `agent`, with a new `Meta` value so that no write is skipped as redundant.
+    /// Writes the config entries back through `agent`, each with a new `Meta` value so that no write is skipped as redundant.
     pub(super) fn rewrite(&mut self, agent: &Server) -> Result<()> {
         self.rewrites += 1;
         let (format, mark) = (self.format, self.rewrites.to_string());
@@ -90,7 +90,7 @@ impl<'a> Expected<'a> {
         self.edit(agent, entries, |entry| entry["Meta"]["rewrite"] = (*mark).into())
     }
 
-    /// Edits entries through `agent`. Afterwards, each server's stored entries must differ from the old entries only by that edit.
+    /// Applies `edit` to config entries through `agent`. Then checks that each server's stored entries changed by exactly that edit.
     pub(super) fn edit(
         &mut self,
         agent: &Server,
@@ -128,7 +128,8 @@ impl<'a> Expected<'a> {
         Ok(())
     }
 
-    /// Checks that a client agent returns the same config entries as the servers. For an entry named `reduced`, it compares only the name.
+    /// Checks that a client agent returns the same config entries as the servers. The content of entries whose name is `reduced` is not
+    /// compared.
     pub(super) fn check_through(&self, client: &Server, reduced: &str) -> Result<()> {
         let mut answers = self.servers.clone();
         let rows = answers.values_mut().filter_map(|response| response.body.as_array_mut()).flatten();

@@ -175,7 +175,8 @@ impl Leg<'_> {
                     .context("with all agents replaced")?;
             } else {
                 self.replace(n, release)?;
-                // Rewrite the entries through a different agent in each step: a replaced server, the last old server, then the client.
+                // Write the config entries back through a different agent after each replacement: first a replaced server, then the last
+                // old server, then the client agent.
                 expected.rewrite(self.cluster.agent(if step == 0 { n } else { order[step + 1] }))?;
             }
         }
@@ -190,7 +191,7 @@ impl Leg<'_> {
         })
     }
 
-    /// Waits until agent `n` can be stopped safely, and appends it to the reported order.
+    /// Waits until agent `n` can be stopped safely, then records it in `row.order` as the next agent to be replaced.
     fn begin_turn(&self, n: usize, row: &mut Row) -> Result<()> {
         self.wait_healthy()?;
         let name = &self.cluster.agent(n).name;

@@ -197,7 +197,8 @@ impl<'a> Mesh<'a> {
         })
     }
 
-    /// Checks that the client agent enforces intentions, picks up their changes, and gets a certificate for the unused name `fresh`.
+    /// Checks that the client agent enforces intentions and picks up changes to them. Also checks that it can get a leaf certificate for
+    /// `fresh`, a service name that has not been used before.
     pub(super) fn check(&self, expected: &mut Expected<'_>, fresh: &str) -> Result<()> {
         let (server, client) = (&self.cluster.servers[0], &self.cluster.clients[0]);
         ensure!(self.call(Caller::Allowed)?, "the allowed mesh caller is refused");

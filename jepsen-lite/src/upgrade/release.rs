@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 pub struct Release {
     /// The binary.
     pub binary: PathBuf,
-    /// The latest of the storage formats 1 to 3 that the binary supports.
+    /// The highest storage format that the binary supports, capped at 3. `has_format_4` covers format 4.
     pub format: u8,
     /// Whether the binary reads and writes format 4.
     pub has_format_4: bool,

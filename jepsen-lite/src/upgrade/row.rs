@@ -10,7 +10,7 @@ const ELECTIONS_MAX: f64 = 3.0;
 /// The table header.
 pub const HEAD: &str = "leg      order (* led when it was replaced)           writes  mesh calls  longest pause  elections  verdict";
 
-/// The result of moving all agents from one binary to another.
+/// The report row for one rolling upgrade or rollback of all agents.
 #[derive(Debug, Default)]
 pub struct Row {
     /// The stage of the upgrade test: `upgrade`, `back` or `format-4`.

@@ -1,4 +1,4 @@
-//! The last stage: the servers are upgraded again and write format 4, while the client agent keeps the old release.
+//! The last stage of the upgrade test. The servers are upgraded again and write format 4, while the client agent stays on the old release.
 
 use super::{
     Plan, Release, Row,
@@ -48,7 +48,8 @@ fn write_and_check(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>, row:
     leg.restart_servers(&plan.to, row)?;
     check_servers(leg.cluster, &written).context("after a restart")?;
     ensure!(!leg.mesh.call(Caller::Switched)?, "the `*/*` intentions do not apply after a restart");
-    // Delete the `*/*` intentions. An older agent sees them merged into other entries, which would then differ from the recorded responses.
+    // Delete the `*/*` intentions before comparing the older agent's responses with the recorded ones. That agent sees these intentions
+    // merged into other entries, so the comparison would fail.
     stored::store(server.http(), &format!("DELETE {ALL_NAMESPACES}"))?;
     leg.mesh.wait_until(Caller::Switched, true).context("without `*/*` intentions")?;
     expected.check_through(client, NAME)
@@ -75,7 +76,7 @@ fn write(leg: &Leg<'_>, expected: &mut Expected<'_>) -> Result<Answers> {
     Ok(entries.into_iter().map(|(path, body)| (path, Said { status: 200, body })).collect())
 }
 
-/// Checks that each server's local copy of the entries is complete, and that it reports the format.
+/// Checks that each server's local state has all the `written` config entries, and that the format report shows format 4 as written.
 fn check_servers(cluster: &Cluster, written: &Answers) -> Result<()> {
     for server in &cluster.servers {
         stored::wait_same(server.http(), written, "stale", &[]).with_context(|| server.name.clone())?;
@@ -83,7 +84,7 @@ fn check_servers(cluster: &Cluster, written: &Answers) -> Result<()> {
     check_format(&cluster.servers[0], "Written")
 }
 
-/// Checks a column of `operator format`, as `agent` reports it for every server.
+/// Checks that every server is at format 4 or later in `column` of the `operator format` report, as fetched through `agent`.
 fn check_format(agent: &Server, column: &str) -> Result<()> {
     let report = get(agent, "/v1/operator/format")?;
     let has_format = |server: &serde_json::Value| server[column].as_u64() >= Some(FORMAT.into());
@@ -100,7 +101,7 @@ fn check_overwrites(client: &Server, written: &Answers) -> Result<()> {
     for (path, Said { body, .. }) in written {
         // An older agent cannot read the `*/*` entry by name.
         let mut body = if path == ALL_NAMESPACES { body.clone() } else { get(client, path)? };
-        // The older agent's view of the gateway has no listener. Add a listener, or the write would fail for that unrelated reason.
+        // The older agent sees the gateway without listeners. Add one, so that the write is not rejected merely for having none.
         if body["Kind"] == "api-gateway" {
             body["Listeners"] = json!([{"Name": "open", "Port": 80, "Protocol": "http"}]);
         }

@@ -113,7 +113,8 @@ impl Listing {
             Err(why) => (list(Vec::new(), 0, 0), Outcome::Fail, why),
         });
         if let ((Op::List { index, .. }, Outcome::Ok, _), Some(call)) = (listed, worker.calls.last()) {
-            // Record the replica even if this client's listing is newer, because it can still be compared with another client's listing.
+            // Record the replica in the history even if it is older than this client's full listing. Another client's listing may still
+            // match its index.
             let op = list(replica.rows.clone().into_iter().collect(), index.min(replica.index), after);
             worker.calls.push(Call { op, note: format!("the replica at {}", replica.index), ..call.clone() });
         }
@@ -152,7 +153,7 @@ impl Workload for Changes {
     }
 
     fn finish(&self, worker: &mut Worker<'_>) {
-        // For each kind, build one replica from the cluster's first index, and update it from every server in turn.
+        // For KV keys and for service instances, build a replica from change queries, starting at index 1 and asking each server in turn.
         for (kind, is_service) in [("changes", false), ("instances", true)] {
             let listing = Listing { key: format!("{}{kind}/0-0", worker.shared.prefix), is_service };
             let mut replica = Replica { index: 1, ..Replica::default() };

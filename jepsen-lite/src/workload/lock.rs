@@ -229,7 +229,8 @@ impl Workload for Locks {
         let delayed = |c: &Call<Op>| c.key.contains(DELAYED);
         let (delayed, plain): (Vec<_>, Vec<_>) = calls.iter().cloned().partition(delayed);
         let mut out = check_keys(&plain, &Lock, |_| true, &[]);
-        // Ignore failed acquires, which the lock-delay explains. Check the other calls as for any lock.
+        // On keys with a lock-delay, an acquire may fail even though the lock is free. Ignore those failures, and check the other calls as
+        // usual.
         let acquired = |op: &Op| !matches!(op, Op::Acquire { done: false, .. });
         let delayed_result = check_keys(&delayed, &Lock, acquired, &[]);
         out.broken.extend(delayed_result.broken);

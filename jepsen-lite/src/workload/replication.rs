@@ -13,9 +13,10 @@ use rand::{Rng, seq::IndexedRandom};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Instant};
 
-/// The number of objects of each kind that the clients aim for.
+/// The number of tokens, and of config entries, that the clients try to keep in existence.
 const OBJECTS: usize = 8;
-/// The primary datacenter. History keys have the form `KIND@LOCATION`, and writes are recorded with this datacenter as the location.
+/// The primary datacenter's name. Calls are recorded under keys of the form `KIND@LOCATION`, and every write uses this name as its
+/// location.
 const PRIMARY: &str = "dc1";
 const FINAL: &str = "final";
 
@@ -113,8 +114,8 @@ fn listing(call: &Call<Op>) -> Option<&Listing> {
     }
 }
 
-/// Finds a listing that contains an object already known to be deleted. A datacenter knows of a deletion once it has acknowledged it, or
-/// once the object has disappeared from its listings.
+/// Finds a listing that contains an object which its datacenter already knew to be deleted. The datacenter knows that once it has
+/// acknowledged the deletion, or once the object has disappeared from its listings.
 fn resurrected(calls: &[Call<Op>]) -> Option<Finding> {
     let mut by_end: Vec<_> = calls.iter().filter(|call| call.outcome == Outcome::Ok).collect();
     by_end.sort_by_key(|call| call.end);

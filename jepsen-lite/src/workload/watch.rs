@@ -18,8 +18,8 @@ const WAIT: Duration = Duration::from_millis(400);
 #[derive(Debug)]
 pub struct Watch;
 
-/// Returns a row's key number and value. Comparing values detects a change that failed to raise the index. Anything non-numeric becomes
-/// `u64::MAX`, which fails the checks.
+/// Returns the number in a row's key, and the row's value. The value is included to detect a change that failed to raise the index.
+/// Anything non-numeric becomes `u64::MAX`, which fails the checks.
 fn entry(row: &Value) -> (u64, u64) {
     let key = row["Key"].as_str().and_then(|k| k.rsplit('/').next()?.parse().ok());
     (key.unwrap_or(u64::MAX), super::worker::number(row).unwrap_or(u64::MAX))

@@ -74,8 +74,8 @@ pub struct Worker<'a> {
     /// The random number generator.
     pub rng: SmallRng,
     client: Client,
-    /// During the final reads, a callback that returns whether their time is up.
-    /// Before then a failed request is retried once; afterwards none is sent.
+    /// Set only during the workload's final reads, and returns whether their deadline has passed. Before the deadline, a failed request is
+    /// retried once. After it, no request is sent.
     pub over: Option<&'a dyn Fn() -> bool>,
     /// The client's history.
     pub calls: Vec<Call<Op>>,
@@ -148,7 +148,7 @@ impl<'a> Worker<'a> {
         self.call_for(key, request, Duration::ZERO, |reply, _epoch| interpret(reply))
     }
 
-    /// Like `call`, for a blocking query. `interpret` also gets the process epoch of the responding server.
+    /// Like `call`, for a blocking query. `interpret` also gets the epoch, which identifies the run of the server process that responded.
     pub fn call_for(
         &mut self,
         key: &str,
@@ -157,7 +157,8 @@ impl<'a> Worker<'a> {
         interpret: impl FnOnce(Reply, Option<u32>) -> CallRecord,
     ) -> CallRecord {
         let path = &self.route(path);
-        // The epoch is unknown for a forwarded request, which any server of the primary may answer.
+        // Record which run of the server process (its epoch) responds. This is unknown if the request is forwarded to the primary
+        // datacenter.
         let before = self.shared.cluster.agent(self.server).epoch().filter(|_| !self.is_forwarded());
         let start = self.shared.now();
         let mut send = || match self.over {

@@ -15,7 +15,8 @@ use jepsen_lite::{
 };
 use std::{thread, time::Duration};
 
-/// Pairs each nemesis with the workloads most sensitive to it. The rows run concurrently, since they mostly wait.
+/// Pairs each nemesis with the workloads most likely to expose its effects. The rows of this table run concurrently, since they mostly
+/// sleep.
 const PAIRS: [[(&str, Nemesis); 2]; 3] = [
     [("kv", Nemesis::Partition), ("set", Nemesis::Kill)],
     [("lock", Nemesis::Pause), ("token", Nemesis::Partition)],

@@ -123,7 +123,8 @@ struct Run {
 }
 
 impl Run {
-    /// Cuts the power and restarts. The recovered state must match `before` or `after`, and becomes the new model.
+    /// Simulates a power cut and restarts the server. The recovered state must equal `before` or `after`, and is the expected state from
+    /// then on.
     async fn restart(&mut self, before: &Model, after: &Model) -> Result<(), String> {
         let image = self.server.files.crash_as(self.loss.tail, self.loss.names, &mut self.loss_rng);
         for cut in 0.. {
@@ -143,7 +144,7 @@ impl Run {
             break;
         }
         self.model = model::resolve(&self.server.disk_state().await?, before, after)?;
-        // Quorum recovery reads the same files, so testing it in one loss mode is enough.
+        // Also test recovery from quorum loss. One kind of data loss is enough, because recovery reads the same files as a normal start.
         if matches!(self.loss, Loss { tail: Tail::Torn, names: Names::Kept }) {
             self.recover(&image.copy()).await.map_err(|e| format!("recovery: {e}"))?;
         }
@@ -193,7 +194,8 @@ impl Run {
         self.model.check_state(applied.as_ref(), &self.server.published.store.load())
     }
 
-    /// Continues the test on a copy of the disk until all existing segments are purged, to check that no state was held only in those.
+    /// Continues the test on a copy of the disk until all current log segments are purged. This checks that no state was stored only in
+    /// those segments.
     async fn check_after_purge(&self) -> Result<(), String> {
         let files = self.server.files.copy();
         let server = Server::open(&files, self.cache_bytes).await?;
@@ -247,7 +249,8 @@ async fn run(seed: u64, at: u64, loss: Loss) -> Result<(BTreeMap<Kind, usize>, b
             }
         }
     }
-    // Also count a power cut that hit only background disk work, which makes none of the test's own operations fail.
+    // The run also counts as interrupted if the power cut hit only background disk work, in which case none of the test's own operations
+    // failed.
     uninterrupted &= !run.server.files.is_dead();
     let rolled = run.server.files.paths();
     let last = rolled.iter().filter(|p| p.extension().is_some_and(|e| e == "wal")).max();

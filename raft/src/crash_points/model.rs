@@ -68,7 +68,7 @@ impl Model {
     /// Checks that `store` equals the model's state at `applied`.
     pub fn check_state(&self, applied: Option<&LogId>, store: &Store) -> Result<(), String> {
         let Some(applied) = applied else { return Ok(()) };
-        // An index with no recorded state is checked later, once the remaining entries are applied.
+        // If the model has no state for this index, skip the comparison. It happens later, once the remaining entries are applied.
         match self.states.get(&applied.index) {
             Some(expected) if *expected != bytes_of(store) => Err(format!("another state at {applied:?}")),
             None if self.committed.as_ref() == Some(applied) => Err(format!("no state at {applied:?}")),

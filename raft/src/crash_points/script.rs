@@ -248,7 +248,7 @@ fn install(model: &Model, conflicting: Option<LogId>, rng: &mut SmallRng) -> Vec
     let at = conflicting.filter(|_| rng.random_bool(0.7)).map_or(beyond, |id| id.index);
     let sent = Arc::new(sent(model, at, rng));
     let Some(id) = sent.meta.last_log_id else { return Vec::new() };
-    // The leader's vote is saved first, because it sends `AppendEntries` before falling back to a snapshot.
+    // Save the vote first. A real leader sends `AppendEntries`, which updates the follower's vote, before it falls back to a snapshot.
     let mut actions =
         vec![Action::Vote(Vote::new_committed(id.leader_id.term, ServerId(2))), Action::Accept(sent.clone())];
     if model.disk_state.log.contains_key(&id.index) {

@@ -33,8 +33,8 @@ pub(super) fn assess(
     let mean = reading.sync.filter(|(_, at)| now - *at < SLOW_FOR).map_or(Duration::ZERO, |(mean, _)| mean);
     let is_slow = mean >= if before == Some(DiskProblem::Slow) { SLOW / 2 } else { SLOW };
     let next_segment = if reading.has_spare { 0 } else { needs.segment };
-    // Reserve room for a snapshot, because the log can be purged only after one. Cap that at a tenth of the disk, or a large state would
-    // block writes on a half-empty disk.
+    // Reserve room for a snapshot, because the log can be purged only after a snapshot is written. Cap that room at a tenth of the disk, so
+    // that a large state does not block writes on a half-empty disk.
     let reserved = reading.space.map_or(0, |space| next_segment + needs.snapshot.min(space.total / 10));
     let by_space = reading.space.and_then(|space| {
         let low = (next_segment + 2 * needs.snapshot)

@@ -11,7 +11,8 @@ use types::{
     txn::{KvVerb, RowVerb, TxnOp},
 };
 
-/// Whether a full disk blocks `command`. Deletions, health and access changes, and cluster and mesh upkeep are exempt.
+/// Whether `command` is rejected on a full disk. Deletions, health updates, access control changes, and cluster and mesh maintenance are
+/// allowed.
 pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
     let is_intention = |entry: &ConfigEntry| entry.kind() == EntryKind::ServiceIntentions;
     match command {

@@ -21,7 +21,7 @@ struct Held {
 
 impl Held {
     fn over(path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
-        // Include spare files, because they become segments.
+        // Also buffer writes to the preallocated spare file, because it becomes a log segment.
         if path.extension().is_some_and(|e| e == "wal") || path.file_name().is_some_and(|n| n == "spare.tmp")
         {
             return Arc::new(Self { file, pending: Mutex::default() });

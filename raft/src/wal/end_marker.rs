@@ -44,7 +44,7 @@ impl EndMarker {
         Self { files, dir }
     }
 
-    /// Reads the recorded end of the log. Blocks.
+    /// Reads the recorded end of the log. Does blocking I/O.
     ///
     /// # Errors
     /// The disk fails.

@@ -18,7 +18,7 @@ pub struct Reading {
     pub has_spare: bool,
     /// The file system's total and free space, if known.
     pub space: Option<Space>,
-    /// Why the next segment could not be allocated.
+    /// The error that prevented preallocating the next log segment, if any.
     pub spare_error: Option<Arc<io::Error>>,
     /// The resource shortage, such as a full disk, that blocks the log writer. The writer retries until it clears.
     pub shortage: Option<Arc<io::Error>>,

@@ -271,7 +271,7 @@ fn a_last_write_cut_at_any_byte_is_dropped_as_a_whole() {
             copy.set_bytes(&path, bytes);
             let (_, found) = open(&copy).unwrap();
             let n = positions(&found).len();
-            // The torn write may survive only if the cut removed nothing but zero padding.
+            // Recovery must drop the torn write, unless the truncation removed only zero padding.
             assert!(n == 3 || (n == 6 && after[cut..].iter().all(|b| *b == 0)), "cut at {cut}: {n}");
             // The torn tail is removed permanently, so later appends read back consistently.
             let mut log = Log::open(&copy);

@@ -362,7 +362,8 @@ async fn servers_that_bootstrapped_on_read_only_disks_vote_after_a_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn the_only_voter_leads_again_after_a_crash_at_its_first_write() {
-    // Vary how long the disk is read-only, since both the log write and the `incomplete` marker file wait for it.
+    // Vary how long the disk stays read-only, because both the log write and the removal of the `incomplete` marker file wait for it to
+    // recover.
     for shortage_ms in (0..600).step_by(20) {
         let (net, files) = (Net::default(), MemFiles::new());
         let server = start(&net, 1, &files).await.unwrap();

@@ -60,7 +60,7 @@ async fn leader_on(storage: Storage) -> RaftHandle {
     server
 }
 
-/// Proposes one command, and ten more 1 ms later. Returns how many are in the log at `at`.
+/// Proposes one command, and ten more 1 ms later. Returns how many of them are in the log once the duration `at` has passed.
 async fn appended(sync: Duration, at: Duration) -> u64 {
     let server = leader(sync).await;
     let before = server.status_now().last_log;

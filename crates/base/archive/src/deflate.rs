@@ -8,7 +8,7 @@ const SAMPLED_BYTES_MIN: usize = 16 << 10;
 const SAMPLE_BYTES: usize = 128;
 /// Distance between samples. Both this stride and [`INDEX_STRIDE`] are prime, so that they do not align with fixed-size records.
 const SAMPLE_STRIDE: usize = 4093;
-/// Distance between the positions that are indexed as match candidates for the samples.
+/// When estimating compressibility, only one position in this many is indexed as a candidate for back-references.
 const INDEX_STRIDE: usize = 31;
 const INDEX_BITS: u32 = 12;
 /// Deflate's window size: the maximum distance of a back-reference.
@@ -69,7 +69,7 @@ fn huffman_gain(block: &[u8]) -> f64 {
     1.0 - shares.map(|share| -share * share.log2()).sum::<f64>() / 8.0
 }
 
-/// Estimates the fraction of the samples that back-references would save.
+/// Samples `block`, and estimates the fraction of its bytes that deflate's back-references would save.
 fn match_gain(block: &[u8]) -> f64 {
     let slot = |at: usize| {
         let word = u32::from_le_bytes([block[at], block[at + 1], block[at + 2], block[at + 3]]);

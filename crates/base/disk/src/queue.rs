@@ -50,7 +50,7 @@ impl Waiter {
         if self.0.get() == Some(&Outcome::Abandoned) { Err(timed_out()) } else { Ok(()) }
     }
 
-    /// Like `check`, but on success disables the caller's timeout. The job must not block afterwards.
+    /// Fails if the caller has already timed out, and otherwise prevents it from timing out. The job must not block afterwards.
     pub(crate) fn claim(&self) -> io::Result<()> {
         self.decide(Outcome::Delivered);
         self.check()

@@ -36,7 +36,7 @@ const COALESCE_BYTES_MAX: usize = 16 << 10;
 enum Next {
     /// The next bytes are a request head (request line and headers).
     Head,
-    /// No input, until hyper reports the body length.
+    /// No input is expected until hyper has parsed the request and reported its body length.
     Request,
     /// This many body bytes, then a head.
     Body(u64),
@@ -62,9 +62,9 @@ enum Step {
     Pass(usize),
     /// Wait for the rest of an incomplete head.
     Wait,
-    /// Rewrite a head of this length.
+    /// Rewrite the request head, which has this length in bytes.
     Reduce(usize),
-    /// Replace a head that exceeds a limit.
+    /// Replace a request head that exceeds a limit.
     Oversized,
     /// Drop this many bytes of a chunk extension.
     Skip(usize, Chunks),
@@ -109,7 +109,8 @@ impl State {
 }
 
 impl Line {
-    /// Records that hyper has parsed the last head, with a body of `length` bytes (`None` if chunked). Returns the removed parts.
+    /// Records that hyper has parsed the latest request head, whose body has `length` bytes (`None` if chunked). Returns the parts that
+    /// were removed from that head before hyper saw it.
     pub fn requested(&self, length: Option<u64>) -> Option<Box<Odd>> {
         let mut state = self.0.lock();
         if state.next == Next::Request {
@@ -174,7 +175,7 @@ impl<I> Heads<I> {
         (Self { io, line: line.clone(), held: BytesMut::new(), passed: 0, searched: 0 }, line)
     }
 
-    /// The transport, if the client may still be sending a request body or further requests.
+    /// Returns the underlying connection, if the client may still be sending a request body or further requests.
     pub fn unfinished(&mut self) -> Option<&mut I> {
         let at_rest = matches!(self.line.0.lock().next, Next::Head | Next::Request) && self.held.is_empty();
         (!at_rest).then_some(&mut self.io)

@@ -9,8 +9,8 @@ use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// Returns one line per request that hyper parsed. Each request is split at `cut` if it is long enough, and is sent after the
-/// previous response has arrived.
+/// Sends `requests` one after another, each in two writes split at byte offset `cut`. Returns a one-line summary of each request as hyper
+/// parsed it.
 async fn read(requests: &[&[u8]], cut: usize) -> String {
     let (mut client, server) = tokio::io::duplex(4 << 20);
     let (heads, line) = Heads::new(server, 1 << 20);

@@ -14,7 +14,7 @@ use regex_syntax::{
 const COMPILED_BYTES: usize = 1 << 20;
 /// The default limit of `regex-syntax` on nesting.
 pub(crate) const NESTING: usize = 250;
-/// Number of ranges in the largest Unicode classes.
+/// Approximate number of code point ranges in the largest Unicode character classes.
 const TABLE_SIZE: u64 = 800;
 /// Number of case-folded code points that cost one budget unit.
 const FOLDED_PER_UNIT: u64 = 64;

@@ -71,7 +71,7 @@ impl Budget {
 /// Which syntax is accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// RE2 only: for validating new input.
+    /// Strict RE2 syntax, which is used to validate new input.
     Re2,
     /// RE2, with a fallback to the [`legacy`] syntax: for evaluating expressions that an earlier release may have stored.
     Stored,

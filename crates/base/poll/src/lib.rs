@@ -42,7 +42,7 @@ pub struct Poller {
     pace: Pace,
     after: u64,
     failures: u32,
-    /// Consecutive responses that had no index, or returned unchanged without blocking.
+    /// Number of consecutive responses that had no index, or that returned an unchanged result without blocking.
     idle: u32,
     /// Accumulated rate limit delay that has not been applied yet.
     delay_debt: Duration,

@@ -251,8 +251,8 @@ pub enum AclCommand {
         accessor: Str,
         /// Secret ID of the token.
         secret: SecretToken,
-        /// Agent tokens to create together with the first management token.
-        /// They are ignored afterwards, so that a deleted one stays deleted.
+        /// Agent tokens to create together with the first management token. Later commands ignore this list, so that a deleted token stays
+        /// deleted.
         nodes: Vec<NodeToken>,
     },
     /// Sets the secret that authenticates requests between this datacenter's servers. Each new leader rotates it.
@@ -461,9 +461,9 @@ pub enum ReplicaKey {
 /// Digests that let a secondary datacenter find changed ACL objects. The objects are hashed by ID into 256 buckets.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReplicaSummary {
-    /// Digest of every bucket; 0 for an empty one.
+    /// The digest of each hash bucket of ACL objects; 0 for an empty bucket.
     pub buckets: BTreeMap<u8, u128>,
-    /// The digest of each object in the buckets whose digest differs from the caller's. It holds at most one page, in bucket order.
+    /// The digest of each ACL object in those hash buckets whose digest differs from the caller's. Limited to one page, in bucket order.
     pub listed: BTreeMap<u8, Vec<(ReplicaKey, u128)>>,
 }
 
@@ -554,8 +554,8 @@ pub enum AclQuery {
         /// The current time, in Unix milliseconds.
         now_ms: u64,
     },
-    /// Returns digests of the replicated ACL objects. Needs format 3. The digests are derived from secrets, so for a token without
-    /// `acl:write` this query is answered like a `Replica` query.
+    /// Returns digests of the replicated ACL objects. Needs format 3. A token without `acl:write` gets the response to a `Replica` query
+    /// instead, because the digests are derived from secrets.
     ReplicaSummary {
         /// The caller's bucket digests. The response lists the rows of buckets that differ.
         known: BTreeMap<u8, u128>,

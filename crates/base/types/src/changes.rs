@@ -29,7 +29,7 @@ impl ChangesQuery {
         Self { listing, since: 0, epoch: None, relist: true }
     }
 
-    /// Interprets a response. Servers before format 5 answer with the listing itself; see [`Query::older`].
+    /// Converts the response to a change query into `Changes`. Servers before format 5 return the full list instead; see [`Query::older`].
     pub fn interpret(&self, result: QueryResult, index: u64) -> Changes {
         if let QueryResult::Changes(changes) = result {
             return *changes;
@@ -60,7 +60,8 @@ impl Query {
 pub struct Changes {
     /// A hash identifying the cluster, the token and the default ACL policy. A change in any of them can alter a listing at the same index.
     pub epoch: u64,
-    /// The index that the plain listing query would report. A delta reports 0 instead if that index is at most [`ChangesQuery::since`].
+    /// The index that an ordinary query for the whole list would report. In a delta, it is 0 if that index is at most
+    /// [`ChangesQuery::since`].
     pub modified: u64,
     /// The rows.
     pub rows: Rows,
@@ -84,7 +85,7 @@ pub enum Rows {
         /// Why the full listing was sent instead of a delta. `None` if the client asked for all rows.
         gap: Option<Gap>,
     },
-    /// Updates the replica. No row is in both lists.
+    /// The changes to apply to the client's copy of the listing. No row is in both `changed` and `deleted`.
     Delta {
         /// The rows to insert or replace, as the same `QueryResult` variant that the full listing uses.
         #[serde(deserialize_with = "crate::codec::nested")]
@@ -99,7 +100,8 @@ pub enum Rows {
 /// Why the server cannot compute a delta, so that the client needs the full listing again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Gap {
-    /// Changes since the client's index are no longer known, because tombstones were reaped or the instance change journal starts later.
+    /// The server no longer knows the changes since the client's index: tombstones were reaped, or its journal of instance changes starts
+    /// later.
     #[error("the changes after this index are no longer kept")]
     Compacted,
     /// The state was replaced by a snapshot restore.
@@ -226,7 +228,8 @@ impl QueryResult {
 
 fn merge<R: Row>(rows: &mut Vec<R>, changed: Vec<R>, deleted: Vec<RowId>) {
     let replaced: BTreeSet<RowId> = changed.iter().map(Row::id).chain(deleted).collect();
-    // Skip sorting after an empty delta, because a listing with terminating gateways has a different order. It gets only empty deltas.
+    // Return before the sort if nothing changed. A listing that includes terminating gateways has a different order, which must be kept,
+    // and only ever gets empty deltas.
     if replaced.is_empty() {
         return;
     }

@@ -332,7 +332,8 @@ impl ConfigEntry {
         };
         found.into_iter()
     }
-    /// Whether validation needs entries of other tenancies: either entries that this entry references, or partition-wide entries.
+    /// Whether validating this entry needs entries outside its own namespace, either because it references them or because they are
+    /// partition-wide.
     pub fn looks_elsewhere(&self) -> bool {
         let named = |namespace: &Str, partition: &Str| !(namespace.is_empty() && partition.is_empty());
         let names = match &self.body {

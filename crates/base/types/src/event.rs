@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub const VERSION: u32 = 1;
 /// Maximum size of an event: name, payload, filters and encoding overhead.
 pub const BYTES_MAX: usize = 512;
-/// Encoding overhead counted for each event, as measured against a Consul agent.
+/// The bytes of encoding overhead that count towards each event's size. The value was measured on a Consul agent.
 const OVERHEAD: usize = 96;
 
 /// A user event.
@@ -44,7 +44,7 @@ impl UserEvent {
         2 * self.name.len() + long_name + self.payload.len() + filters + OVERHEAD <= BYTES_MAX
     }
 
-    /// Returns the index for blocking queries, derived from the two halves of the ID. Never 0.
+    /// Returns the event's index for blocking queries: the XOR of the two halves of its UUID, but never 0.
     pub fn index(&self) -> u64 {
         let digits: String = self.id.chars().filter(|c| *c != '-').collect();
         let half = |range: std::ops::Range<usize>| {

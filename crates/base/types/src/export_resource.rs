@@ -198,10 +198,10 @@ impl ExportSet {
         Ok(Self::of(entry, if stored.rows.is_empty() { packed? } else { stored.rows.clone() }))
     }
 
-    /// Reconciles the stored resources `rows` with an `exported-services` entry that a client has written.
+    /// Reconciles the stored export resources `rows` with an `exported-services` entry that a client has written.
     ///
-    /// An agent at format 3 embeds its copy of the resources in the entry. In a check-and-set write, that copy is current and replaces
-    /// `rows`. In any other write it may be stale, so the highest version of each resource wins.
+    /// An agent at format 3 embeds a copy of the resources in the entry. In a check-and-set write, that copy is current and replaces
+    /// `rows`. In any other write the copy may be stale, so the highest version of each resource wins.
     ///
     /// # Errors
     /// The resources inside the entry are damaged.
@@ -258,7 +258,8 @@ impl ExportSet {
         ConfigEntry { body: EntryBody::ExportedServices(Box::new(self.body)), ..self.head }
     }
 
-    /// Whether this set has a single resource, and the entry `written` has exactly the exports that deleting that resource would leave.
+    /// Whether the entry `written` amounts to deleting this set's only resource, that is, it has exactly the exports that would then
+    /// remain.
     pub fn is_emptied_by(mut self, written: &ConfigEntry) -> bool {
         let ([only], EntryBody::ExportedServices(body)) = (&self.rows()[..], &written.body) else {
             return false;

@@ -68,7 +68,7 @@ pub enum ExternalQuery {
         /// Whether to fill in [`Checker::checks`], which visits every node.
         count_checks: bool,
     },
-    /// The checks that one checker runs.
+    /// Lists the external checks that are assigned to one checker agent.
     Assigned {
         /// The checker's partition.
         partition: Str,
@@ -100,7 +100,7 @@ pub struct CheckedPartition {
     pub partition: Str,
     /// Checkers, sorted by name.
     pub checkers: Vec<Checker>,
-    /// Whether the partition has no checker but still has a non-critical external check.
+    /// Whether the partition has a non-critical external check, but no agent left to run it.
     pub has_stale_results: bool,
 }
 

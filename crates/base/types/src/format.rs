@@ -22,7 +22,7 @@ pub const SNAPSHOT_MAGIC: &[u8; 8] = b"PRAETOR\0";
 /// affects only commands that opt in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rules {
-    /// The rules of formats 1 to 4.
+    /// The state machine's behavior in formats 1 to 4.
     Original,
     /// The rules for [`Command::Revised`](crate::command::Command::Revised).
     Revised,

@@ -84,7 +84,8 @@ impl AclReplicator<'_> {
         }
     }
 
-    /// Compares the rows of every bucket whose digest in the primary differs from the digest in `known`.
+    /// Finds the ACL objects that differ from the primary's. Objects are grouped into buckets, and only the buckets whose digest in the
+    /// primary differs from that in `known` are compared row by row.
     async fn compare(&self, mut known: BTreeMap<u8, u128>) -> Result<Differences, RequestError> {
         let mut found = Differences::default();
         while !known.is_empty() {
@@ -149,7 +150,7 @@ impl AclReplicator<'_> {
             difference(&local.roles, &remote.roles, |r| &r.id, |r| AclRole { index, ..r.clone() });
         let (mut tokens, tokens_gone) =
             difference(&local.tokens, &remote.tokens, |t| &t.accessor, |t| AclToken { index, ..t.clone() });
-        // Tokens with redacted secrets cannot be stored, but deletions are still applied.
+        // The primary redacts secrets if the replication token lacks `acl:write`. Store no tokens in that case, but still apply deletions.
         let redacted = tokens.iter().any(|token| token.secret.expose() == HIDDEN);
         if redacted {
             tokens.clear();

@@ -237,7 +237,8 @@ impl Duties {
         let mut sent: Option<(Vec<CheckServiceNode>, Instant)> = None;
         loop {
             let done = match gateways.next(&*self.deps.query).await {
-                // Try to publish even if the gateways are unchanged, because the last write may not have replicated back from the primary.
+                // Attempt to publish the gateways even if they are unchanged, because the previous write may not have been replicated back
+                // from the primary.
                 Ok(update) => {
                     let done = self.publish_once(update.response, &mut sent).await;
                     done.inspect_err(|_error| gateways.failed())
@@ -369,7 +370,7 @@ mod tests {
             let entry = Arc::new(ConfigEntry::new(EntryKind::ServiceDefaults, name));
             Ok((index, QueryResult::ConfigEntries(vec![entry])))
         };
-        // Each round queries the primary first, then the local datacenter.
+        // The mock's responses, in order. Each replication round queries the primary datacenter first, then the local one.
         let lines = [
             has(9, "a"),
             has(1, "old"),

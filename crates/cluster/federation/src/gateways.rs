@@ -249,7 +249,8 @@ impl Records {
         self.0.entry((endpoint.clone(), datacenter.clone())).or_default()
     }
 
-    /// Orders the candidates: recently failed gateways last, otherwise by tier, and randomly within a tier.
+    /// Orders gateways for dialing. Those that failed recently go last. The rest are sorted by preference (`tier`), with ties in random
+    /// order.
     pub fn order(
         &self,
         now: Instant,

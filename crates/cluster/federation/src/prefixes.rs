@@ -81,7 +81,7 @@ fn worst(all: Vec<Replication>) -> Replication {
 
 fn start(settings: &Settings, deps: &Deps, row: ReplicaPrefix) -> Running {
     let running = Running { status: Status::default(), stop: deps.tasks.shutdown().child() };
-    // Measure the lag from the stored position, or from now for a new prefix.
+    // The replication lag starts at the age of the stored replication position, or at zero for a new prefix.
     let age = Duration::from_millis(
         row.position.map_or(0, |position| deps.clock.unix_ms().saturating_sub(position.time_ms)),
     );
@@ -122,8 +122,8 @@ fn unexpected() -> RequestError {
 }
 
 impl Replicator {
-    /// Replicates one prefix. After any error it compares all keys again, because a write may have been partly applied or the primary may
-    /// have lost data in an outage recovery.
+    /// Replicates one KV prefix. After any error, it compares all keys again, because a write may have been partly applied or the primary
+    /// may have lost data while recovering from an outage.
     async fn run(mut self, mut poller: Poller, status: &Status) {
         let (tenancy, prefix) = (self.row.tenancy.clone(), self.row.prefix.clone());
         loop {
@@ -154,8 +154,8 @@ impl Replicator {
     /// Waits for changes to the KV prefix in the primary datacenter and applies them locally. Returns the primary's index.
     async fn sync(&mut self) -> Result<u64, RequestError> {
         if self.query.since == 0 {
-            // Read the replica's revision before querying the primary.
-            // It is the write's fencing token, so a stale listing cannot replace a newer one.
+            // Read the local replica's revision before querying the primary. The revision is the fencing token for the write, so that stale
+            // data cannot overwrite newer data.
             self.row.revision = self.stored_revision().await?;
         }
         let datacenter = Some(self.settings.primary.clone());

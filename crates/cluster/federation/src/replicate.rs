@@ -46,8 +46,8 @@ impl Kind {
         }
     }
 
-    /// Returns the blocking query that detects changes to this kind of data. It reads the primary's rows, or for ACLs their digests. For
-    /// `Keys`, it lists the KV prefixes that this datacenter replicates.
+    /// Returns the blocking query that detects changes to this kind of data. For most kinds it reads the primary's rows, and for ACLs only
+    /// their digests. For `Keys`, it lists the KV prefixes that this datacenter replicates.
     pub fn query(self) -> Query {
         match self {
             Self::ConfigEntries => Query::AllConfigEntries,
@@ -89,8 +89,8 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
         .map(|(_, e)| ConfigEntry::clone(e))
         .collect();
     let delete: Vec<_> = ours.keys().filter(|place| !theirs.contains_key(*place)).cloned().collect();
-    // Older releases emulate the `*/*` intentions entry with one entry per namespace. Change those only once `*/*` itself is stored,
-    // because the leader rejects `*/*` while an older server is present.
+    // An older release stored the `*/*` intentions as a stand-in entry in each namespace. Update or delete the stand-ins only after `*/*`
+    // itself is stored, because the leader rejects `*/*` while an older server is present.
     let (wildcards, set): (Vec<_>, Vec<_>) = set.into_iter().partition(ConfigEntry::is_for_all_namespaces);
     let stands_in = |place: &(Tenancy, EntryKey)| {
         wildcards.iter().any(|wildcard| wildcard.tenancy.covers(&place.0) && wildcard.key() == place.1)
@@ -99,8 +99,8 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     let (set_last, set): (Vec<_>, Vec<_>) =
         set.into_iter().partition(|e| stands_in(&(e.tenancy.clone(), e.key())));
     let (delete_last, delete) = delete.into_iter().partition(stands_in);
-    // Put `control-plane-request-limit` entries in separate commands,
-    // so that their rejection during an upgrade does not block other entries.
+    // Replicate `control-plane-request-limit` entries in separate commands. They may be rejected during an upgrade, and must not block
+    // other entries.
     let (limits, set): (_, Vec<_>) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
     let (gateways, set) = set.into_iter().partition(|e| e.enforcing_format().is_some());
     let command = |set, delete| Command::ReplicateConfigEntries { set, delete };

@@ -86,17 +86,17 @@ fn plan(local: &QueryResult, remote: &QueryResult) -> Option<Vec<Command>> {
     }))
 }
 
-/// Replicates partitions and namespaces. It is also the [`Writer`] of the other replicators, so that it can create a missing namespace
-/// before they write a row into it.
+/// Replicates partitions and namespaces from the primary datacenter. The other replicators write through it, as their [`Writer`], so that
+/// it can create a missing namespace before they write into that namespace.
 pub(crate) struct TenancyReplicator {
     query: Arc<dyn Reader>,
     submit: Arc<dyn Writer>,
     primary: DatacenterName,
     token: SecretToken,
-    /// Whether the last round asked to delete a partition or namespace.
-    /// The deletion completes only once that partition or namespace is empty.
+    /// Whether the last replication round started deleting a partition or namespace. Such a deletion finishes only once the partition or
+    /// namespace is empty.
     ///
-    /// The mutex also serializes rounds, so that a stale response cannot undo a newer one.
+    /// The mutex also serializes the rounds, so that a stale response cannot undo a newer one.
     removing: Mutex<bool>,
 }
 

@@ -18,7 +18,7 @@ impl RootPlan {
         self.settings.key.rsa && self.settings.private_key.is_empty()
     }
 
-    /// Builds the command that stores the CA configuration and root, unless a CA exists when it is applied.
+    /// Builds the command that stores the initial CA configuration and root. The command has no effect if a CA already exists.
     ///
     /// # Errors
     /// The key is invalid, or its type cannot be generated and must be supplied.

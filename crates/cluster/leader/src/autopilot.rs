@@ -24,7 +24,7 @@ use types::{
 const FAILED_GRACE: Duration = Duration::from_secs(20);
 /// How long a server may be absent from gossip before it counts as dead. This gives a restarted leader time to learn all members.
 const ABSENT_GRACE: Duration = Duration::from_secs(60);
-/// Time for the servers of a new cluster to sync their node metadata.
+/// How long the servers of a new cluster are given to sync their node metadata to the catalog.
 const METADATA_GRACE: Duration = Duration::from_secs(30);
 
 /// The gossip tag in which a server reports a disk problem. Absent if the disk is healthy.
@@ -241,8 +241,8 @@ pub(crate) fn votes(
         (UpgradeStatus::Disabled, zones::plan(&candidates, view.own_id))
     } else {
         let configured = view.bootstrap_expect.max(view.config.min_quorum) as usize;
-        // Require three voters once gossip lists three or more servers. Otherwise, with one of three down, the other two could be mistaken
-        // for an upgrade that replaces a single-server cluster.
+        // Require at least three voters once gossip lists three or more servers. Otherwise, with one of three servers down, the other two
+        // could be mistaken for an old and a new server in the upgrade of a single-server cluster.
         let observed = if gossip.len() >= upgrade::TOLERANT { upgrade::TOLERANT } else { 0 };
         let has_vacancy = gossip.values().any(|seen| !is_alive(seen.status));
         upgrade::plan(&candidates, view.own_id, configured.max(observed), has_vacancy)

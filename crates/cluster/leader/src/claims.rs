@@ -21,7 +21,7 @@ pub(crate) enum Gone {
     Unknown,
     /// Gossip reaped the member with this node ID.
     Reaped(Str),
-    /// The node has had no gossip member in any full reconciliation during the grace period.
+    /// Throughout the grace period, every full reconciliation found the node missing from the gossip member list.
     Missing,
 }
 
@@ -65,7 +65,8 @@ impl<'a> Claims<'a> {
         named.filter(move |m| *fold(&m.name) != *name)
     }
 
-    /// Returns the new, case-folded names of those `nodes` that were renamed. A node was renamed if a live member now has its node ID.
+    /// Returns the new names, case-folded, of any `nodes` that were renamed. A node counts as renamed if a live member with another name
+    /// has its node ID.
     pub(crate) fn new_names(&self, nodes: &BTreeMap<Str, Gone>) -> Vec<Str> {
         let mut new_names = Vec::new();
         for (name, gone) in nodes {

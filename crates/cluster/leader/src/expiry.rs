@@ -18,7 +18,8 @@ use types::{
 const KEYS_MAX: u32 = 4096;
 /// A session expires after this multiple of its TTL without a renewal.
 const TTL_MULTIPLIER: u32 = 2;
-/// Interval for writing the key TTL clock to the Raft log while any key has a TTL. After a restart, the clock resumes from that value.
+/// How often the leader writes the clock that key TTLs use to the Raft log, while any key has a TTL. After a restart, the clock resumes
+/// from the last value written.
 const CHECKPOINT: Duration = Duration::from_secs(30);
 /// Delay before retrying a failed write.
 const RETRY: Duration = Duration::from_secs(1);
@@ -51,7 +52,7 @@ impl Timers {
         }
     }
 
-    /// Returns the earliest expiry, not counting pending renewals.
+    /// Returns the earliest session expiry time, ignoring renewals that have not been applied to these timers yet.
     pub fn next(&self) -> Option<Instant> {
         self.0.values().map(|t| t.since + t.lifetime).min()
     }
@@ -94,7 +95,7 @@ impl Expiry<'_> {
         loop {
             if let Err(error) = self.watch(&mut timers).await {
                 tracing::warn!(%error, "failed to expire sessions and keys, trying again");
-                // Clear the expiry marks, so that sessions that could not be destroyed can be renewed again.
+                // Unmark the sessions that expired but could not be destroyed, so that they can be renewed again.
                 self.renewals.retain(|tenancy, id| timers.has(tenancy, id));
                 sleep(RETRY).await;
             }

@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn without_a_grace_period_a_node_stays_until_the_member_list_is_complete() {
         let orphans = &mut Orphans::default();
-        // Passes that repeat immediately, as after a failed request or lost member events, must not deregister the node early.
+        // Reconciliation may repeat immediately, as after a failed request or lost member events. That must not deregister the node early.
         assert!(pass(orphans, &["a"], 0, 0).is_empty());
         assert!(pass(orphans, &["a"], 0, 0).is_empty());
         assert_eq!(pass(orphans, &["a", "b"], 1, 0), ["a", "b"]);

@@ -33,7 +33,8 @@ pub fn plan_member(
         MemberStatus::Left if rows.node.as_ref().is_some_and(|n| is_node_of(n, member)) => {
             return deregister(rows, own_node);
         }
-        // A member that left is treated as failed if its name's catalog node has a different node ID, and so belongs to another machine.
+        // A member that left gets here only if the catalog node with its name has another node ID. That node belongs to another machine, so
+        // it is not deregistered.
         MemberStatus::Failed | MemberStatus::Left => failed(member, rows),
         MemberStatus::None => Vec::new(),
     };
@@ -96,9 +97,11 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
         ops.push(write(new_node(member)));
         services = &[];
     } else {
-        // Same address with a new ID: the machine lost its disk. Its services may still run, so keep them until the agent syncs.
+        // A new node ID at the same address means that the machine lost its disk. Keep the node's services until the agent syncs, since
+        // they may still be running.
         ops.push(write(node.clone()));
-        // Delete `serfHealth` first, because a passing check reserves the name for the old ID.
+        // Delete the `serfHealth` check first, because the catalog does not let a new node ID take over the name of a node whose check is
+        // passing.
         ops.push(TxnOp::Check { verb: RowVerb::Delete, check: Box::new(check(node, "", "")) });
         let node = Node { id: Str::new(member.tag("id")), ..node.clone() };
         ops.push(TxnOp::Node { verb: RowVerb::Set, node: Box::new(node) });
@@ -130,7 +133,8 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
     if !passes {
         ops.push(write_check(node, status::PASSING, ALIVE));
     }
-    // Skip the write if it holds only the first operation, which is a mere check-and-set guard unless the node's address changed.
+    // The first operation rewrites the node, which changes nothing unless its address moved. If that is the only operation, no write is
+    // needed.
     if ops.len() == 1 && !moved { Vec::new() } else { ops }
 }
 
@@ -147,7 +151,7 @@ fn has_status(rows: &NodeState, wanted: &str) -> bool {
     rows.checks.iter().any(|c| c.check_id.as_str() == SERF_HEALTH && c.status == wanted)
 }
 
-/// Builds a check-and-set write of a node. With an unchanged node, it acts only as a guard.
+/// Builds a check-and-set write of a node. If the node is unchanged, the operation only makes the transaction fail on a concurrent change.
 fn write(node: Node) -> TxnOp {
     TxnOp::Node { verb: RowVerb::Cas, node: Box::new(node) }
 }

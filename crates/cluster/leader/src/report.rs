@@ -45,7 +45,7 @@ pub fn report(
     let mut zones: BTreeMap<Str, ZoneReport> = BTreeMap::new();
     let mut zones_with_voter: BTreeSet<Str> = BTreeSet::new();
     let zone_of = zones_of(view);
-    // Only the first voter of each zone is reported as its zone voter, so sort the leader first, then healthy servers.
+    // The first voter seen in each zone is reported as that zone's voter. Sort so that the leader is preferred, then healthy servers.
     facts.sort_by_key(|f| (f.id != view.own_id, !is_healthy(view, &gossip, f.id)));
     for server in facts {
         let id = Str::from(uuid::Uuid::from_u128(server.id).to_string());

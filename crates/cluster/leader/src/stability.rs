@@ -31,7 +31,7 @@ pub struct Stability {
     removed_at: BTreeMap<ServerId, u64>,
     /// The version that each server had when it was last seen as a non-voter.
     nonvoter_versions: BTreeMap<ServerId, Version>,
-    /// For each non-voter, whether promoting it would fill a vacant voter slot, as after a restart, rather than replace a voter.
+    /// For each non-voter, whether its promotion would fill a vacancy (as after a restart) instead of replacing another voter.
     fills_vacancy: BTreeMap<ServerId, bool>,
 }
 
@@ -92,8 +92,8 @@ impl Stability {
             voters.len() > TOLERANT && voters.len().is_multiple_of(2) && waiting.count() == 1;
         for (&id, seen) in gossip {
             match (seen.status, view.servers.iter().find(|server| server.id == id)) {
-                // Assume that a departed server was a voter, which a new leader cannot know.
-                // Its return then causes no other voter to be demoted.
+                // A new leader cannot know whether a departed server was a voter, so assume that it was. The server's return then demotes
+                // no other voter.
                 (MemberStatus::Left, _) | (MemberStatus::Failed, None) => {
                     self.fills_vacancy.entry(id).or_insert(true);
                 }
@@ -110,7 +110,8 @@ impl Stability {
         }
     }
 
-    /// Records that autopilot is withholding a stable server's promotion, so that it no longer counts as filling a vacant voter slot.
+    /// Records that autopilot is withholding the promotion of the stable server `id`. The server then no longer counts as filling a voter
+    /// vacancy.
     pub(crate) fn mark_held_back(&mut self, id: ServerId) {
         self.fills_vacancy.insert(id, false);
     }

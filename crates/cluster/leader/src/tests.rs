@@ -145,7 +145,7 @@ fn one_bootstrap_server_never_takes_another_in() {
         member.tags.insert("bootstrap".into(), "1".into());
     }
     assert_eq!(w.at(0), []);
-    // Once no other server is in bootstrap mode, the second server is added.
+    // Once only one server is in bootstrap mode, autopilot adds the second server.
     w.members[0].tags.remove("bootstrap");
     assert_eq!(w.at(0), [Action::AddLearner(id(2), addr(2))]);
 }
@@ -198,7 +198,7 @@ fn a_new_server_at_a_dead_servers_address_replaces_it() {
     w.servers = vec![raft(1, true), raft(2, true), RaftServer { id: id(4), addr: at, voter: false }];
     assert_eq!(w.at(2_000), []);
     assert_eq!(w.at(12_000), [Action::Promote(id(4))]);
-    // Without a quorum, the removal could not be committed.
+    // With two of three voters down there is no quorum, so autopilot does not try to remove the replaced server.
     let mut w = voters_of_which_failed(3, &[2, 3]);
     w.members[2] = Member { addr: member(3, Alive, true).addr, ..member(4, Alive, true) };
     assert_eq!(w.at(1_000), [Action::AddLearner(id(4), at)]);

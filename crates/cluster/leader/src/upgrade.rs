@@ -59,8 +59,8 @@ fn votes_of<'a>(servers: impl Iterator<Item = &'a Candidate>) -> usize {
     servers.map(|c| c.zone.as_ref().ok_or(c.id)).collect::<BTreeSet<_>>().len()
 }
 
-/// Plans the voters, replacing old servers once enough new ones are ready. `size` is the configured minimum number of voters. `has_vacancy`
-/// says that some server is down and may rejoin.
+/// Plans which servers vote during an upgrade: new servers replace old ones once enough of them are ready. `size` is the configured minimum
+/// number of voters. `has_vacancy` is true if some server is down and may rejoin.
 pub(crate) fn plan(
     candidates: &[Candidate],
     leader: ServerId,
@@ -77,8 +77,8 @@ pub(crate) fn plan(
     let available = votes_of(new.iter().filter(|c| c.alive && (c.voter || c.ready)));
     // Include already demoted servers, so that the required number of new voters does not fall during the upgrade.
     let replaced = votes_of(old.iter());
-    // Detect an in-place upgrade, which must demote nobody even when three of five servers are upgraded. A new leader has not seen which
-    // servers joined as non-voters, so it also uses parity. In a replacement, the old and the new set are both odd, so the total is even.
+    // Distinguish an in-place upgrade, which must demote nobody, from a replacement by new servers. A newly elected leader does not know
+    // which servers joined as non-voters, so parity is also used: a replacement has two odd-sized sets, and thus an even total.
     let has_two_sets =
         (votes_of(new.iter()) + replaced).is_multiple_of(2) && !(has_vacancy && new.iter().all(|c| c.voter));
     let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_two_sets;

@@ -87,7 +87,7 @@ pub(crate) fn plan(candidates: &[Candidate], leader: ServerId) -> Plan {
             None => break,
         }
     }
-    // Keep each extra voter until the failed zone that it stands in for has its own voter again.
+    // An extra voter stands in for a zone that has lost its voter. It becomes surplus only once that zone has a voter again.
     let surplus = extras.iter().skip(lost + waiting).rev().map(|c| c.id).collect();
     Plan { promote, surplus, successor: None }
 }

@@ -35,8 +35,8 @@ struct ServerState {
 }
 
 impl ServerState {
-    /// Whether this server is too old to apply writes in `format`, and so blocks them.
-    /// A server that has stopped applying the log is ignored.
+    /// Whether this server blocks writes in `format` because it is too old to apply them. A server that has stopped applying the log blocks
+    /// nothing.
     fn holds_back(&self, format: u8) -> bool {
         self.format < format && !self.stopped
     }
@@ -84,7 +84,8 @@ impl Formats {
         })
     }
 
-    /// Like `refuse`, but checks all live servers, even outside the Raft configuration, because any of them may forward the write.
+    /// Returns an error message if any live server cannot apply a write in `format`. Unlike `refuse`, this includes servers outside the
+    /// Raft configuration, because any of them may forward the write.
     pub fn refuse_now(&self, format: u8) -> Option<Str> {
         let seen = self.0.lock();
         seen.values().filter(|s| s.alive && s.holds_back(format)).map(|s| outdated_message(s, format)).min()

@@ -23,7 +23,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The dialer's HTTP/2 keepalive. Consul's servers drop a client that pings more often than every 15 s.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(10) };
-/// How long the dialer retries each phase of exchanging a token's secret: first through local mesh gateways only, then at all addresses.
+/// How long the dialer retries exchanging the peering token's secret. The limit applies twice: first to dialing only through local mesh
+/// gateways, then to dialing all addresses.
 const EXCHANGE_WINDOW: Duration = Duration::from_secs(3);
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(150);
 /// Timeout for exchanging a token's secret for a stream secret. Two exchanges must fit within the timeout of a request to the leader.

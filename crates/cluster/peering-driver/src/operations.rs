@@ -58,7 +58,7 @@ pub(crate) fn wrong_secret() -> RequestError {
     refused(Failure::EstablishmentSecret)
 }
 
-/// Builds and validates a peering record from the operator-supplied fields. An existing peering keeps its ID.
+/// Validates the operator-supplied fields, and builds a peering record from them. Its new ID is ignored if the peering already exists.
 fn local_part(context: &Context, partition: Str, name: Str, meta: Map) -> Result<Peering, RequestError> {
     check_peer_name(&name).map_err(RequestError::Refused)?;
     validate::metadata(&meta, false).map_err(|why| refused(format!("meta tags failed validation: {why}")))?;

@@ -89,7 +89,8 @@ impl PeerStream {
         Self { context, waiting: Arc::default(), refused }
     }
 
-    /// Runs the unauthenticated part of a gRPC call. The call fails if newer ones push it out of the limited set awaiting authentication.
+    /// Runs the part of a gRPC call that precedes authentication. Only a limited number of calls may be in this stage, and the oldest fails
+    /// when a new one exceeds the limit.
     pub async fn admit<T>(&self, call: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         if !self.context.config.enabled {
             return Err(Failure::Disabled);

@@ -252,7 +252,8 @@ impl Session<'_> {
                 ),
                 Ok(_) => {}
                 Err(RequestError::Refused(why)) if is_bundle => conflict = Some(Refusal::Conflict(why)),
-                // After a failed write, the importer's view of the stored rows is unreliable. The next stream starts over.
+                // End the stream, because a failed write leaves the importer's view of the stored rows unreliable. The next stream starts
+                // over.
                 Err(error) => return Err(write_failure(error)),
             }
         }
@@ -314,7 +315,7 @@ impl Session<'_> {
             if busy >= EXPORT_PAUSE_MIN {
                 sleep(busy).await;
             }
-            // After resubscribing, refresh again to catch changes made before the subscription.
+            // If the watched topics changed, skip the wait and refresh again, to catch changes made before the new subscription began.
             if !rewatch {
                 tokio::select! {
                     () = changes.next() => {}

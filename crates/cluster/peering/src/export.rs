@@ -170,7 +170,8 @@ impl Exporter {
                 if service.instances.changed(store) {
                     self.jobs.push_back(Job::Service(name.clone()));
                 }
-                // Send the sidecar once even if it has no instances, to clear any instances that the peer kept from an earlier stream.
+                // On each stream, send the sidecar at least once even if it has no instances. This clears any that the peer kept from an
+                // earlier stream.
                 if service.sent[1].is_none() || (mesh_changed && service.export.in_mesh) {
                     self.jobs.push_back(Job::Sidecar(name.clone()));
                 }
@@ -181,7 +182,7 @@ impl Exporter {
         topics_changed || exports_changed
     }
 
-    /// Queues a non-service resource, if the peer has subscribed to its type and lacks this version.
+    /// Queues a resource other than a service for export, if the peer has subscribed to its type and has not been sent this version.
     fn offer(&mut self, kind: Kind, value: Bytes) {
         let digest = digest(&value);
         if self.subscriptions.contains(&kind) && self.sent.insert(kind, digest) != Some(digest) {

@@ -92,8 +92,8 @@ pub struct Importer {
     total: Usage,
     /// Bytes written since `usage` was last recomputed.
     written: usize,
-    /// The cached instance digests of each large service, with the Raft index of the stored rows that they describe. The index is `None`
-    /// until the write is visible.
+    /// For each large service, the cached digests of its instances and the Raft index at which those instances were stored. The index is
+    /// `None` until the write has been applied locally.
     digests: HashMap<ServiceKey, (Digests, Option<u64>)>,
 }
 
@@ -181,7 +181,7 @@ impl Importer {
 
     fn services(&mut self, store: &Store, batch: &mut Batch, answers: &mut Vec<Ack>) {
         while let Some(next) = self.queue.front().map(|next| &next.update) {
-            // Import a large service in its own step, because its cached digests must exactly match the stored rows after the step.
+            // Import a large service in a step of its own, because its cached instance digests must exactly match what that step stores.
             let is_large = next.value.len() >= LARGE_SERVICE_BYTES;
             let is_full =
                 batch.is_full() || answers.len() == STEP_UPDATES_MAX || (is_large && !answers.is_empty());
@@ -289,8 +289,8 @@ impl Importer {
             return Err(Refusal::Invalid(format!("the peer's trust domain is {expected}, not {claimed}")));
         }
         match store.trust_bundle(&self.peering.id) {
-            // The trust domain changed, so another cluster took over the peering.
-            // Remove the sidecars, which have the old cluster's SPIFFE IDs.
+            // A new trust domain means that another cluster took over the peering. Remove the imported sidecars, which have the old
+            // cluster's SPIFFE IDs.
             Some(stored) if stored.trust_domain != bundle.trust_domain => {
                 self.remove_services(store, batch, |key| key.destination().is_some());
             }

@@ -1,4 +1,4 @@
-//! Reads of the local state, and the detection of changes to them.
+//! Queries the local state store for peering, and detects changes to the results.
 
 use catalog::{Store, Topic, run_query};
 use types::{

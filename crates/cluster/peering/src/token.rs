@@ -72,7 +72,7 @@ struct JsonLocality {
 }
 
 impl Token {
-    /// A token for this cluster, still without ID and secret.
+    /// Builds a peering token for this cluster. The caller must still set its peering ID and secret.
     ///
     /// # Errors
     /// The message for the client: the CA is not ready, or there is no valid address.
@@ -159,7 +159,7 @@ impl Token {
         let problem = if self.server_name.is_empty() {
             "server name value is empty"
         } else if server_trust_domain(&self.server_name).is_none() {
-            // Require the peering form of the name, because local mesh gateways route by it and it must not collide with a service's SNI.
+            // Local mesh gateways route on the server name, so require a form that cannot collide with a service's SNI.
             "server name must have the form server.<datacenter>.peering.<trust domain>"
         } else if self.peer_id.is_empty() {
             "peer ID value is empty"

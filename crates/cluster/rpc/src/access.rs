@@ -61,13 +61,14 @@ pub struct AccessConfig {
     pub ttl: Duration,
 }
 
-/// The key of the authorizer cache: a token's grants, and the indexes of the policy, role and namespace tables.
+/// The key of the authorizer cache: what a token grants, and the Raft indexes of the policy, role and namespace tables.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Grants {
     own: AclGrants,
     roles: Vec<AclLink>,
     tenancy: Tenancy,
-    /// Whether this is the anonymous token. It is part of the key because namespace defaults do not apply to that token.
+    /// Whether this is the anonymous token. The cache key includes this flag because a namespace's default policies do not apply to that
+    /// token.
     anonymous: bool,
     changed: [u64; 3],
 }
@@ -253,7 +254,7 @@ impl Access {
         let mut rules = self.rules.lock();
         if rules.len() == rules.capacity() {
             rules.retain(|_, rights| rights.strong_count() > 0);
-            // Reserve room for twice the live entries, so that sweeping dead entries takes amortized constant time.
+            // Grow to twice the number of live authorizers, so that removing the dropped ones above takes amortized constant time.
             let used = rules.len();
             rules.reserve(used);
         }

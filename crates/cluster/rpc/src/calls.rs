@@ -47,7 +47,8 @@ pub(crate) struct Upstream {
 }
 
 tokio::task_local! {
-    /// The inbound RPC that this task is serving, if its client accepts progress reports. Outbound calls report their progress to it.
+    /// The inbound RPC that this task is serving, if its client accepts progress reports. The progress of the task's own outbound RPCs is
+    /// relayed to that client.
     pub(crate) static UPSTREAM: Option<Upstream>;
 }
 

@@ -138,7 +138,7 @@ impl Datacenters {
         self.remotes.read().get(types::names::fold(name).as_str()).cloned()
     }
 
-    /// Like `get`, but counts a cross-datacenter request.
+    /// Looks up the datacenter `name` and, if it is known, increments the counter of cross-datacenter requests.
     pub(crate) fn for_request(&self, name: &str) -> Option<Arc<Remote>> {
         let remote = self.get(name);
         self.asked.fetch_add(u64::from(remote.is_some()), Relaxed);

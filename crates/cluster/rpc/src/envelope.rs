@@ -100,8 +100,8 @@ impl Envelope {
         Self::read_as(query, options, format)
     }
 
-    /// Records that the sender understands format version `stated`, as advertised when it connected.
-    /// A query keeps its own version if higher.
+    /// Records `stated`, the format version that the sender advertised when it connected. A query that already carries a higher version
+    /// keeps it.
     pub(crate) fn decoded_by(mut self, stated: u8) -> Self {
         if let Body::Query { format, .. } = &mut self.body {
             *format = stated.max(*format);

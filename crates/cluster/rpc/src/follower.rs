@@ -71,7 +71,7 @@ impl Follower {
         self.due = Some(Instant::now() + self.poller.failed());
     }
 
-    /// Makes the next query return immediately and count as changed.
+    /// Makes the next query non-blocking, and treats its result as a change.
     pub fn restart(&mut self) {
         self.poller.restart();
     }

@@ -201,7 +201,7 @@ impl State {
 }
 
 impl Writer {
-    /// Writes until the connection fails, batching queued frames into one write. See [`write_all`] for `drained`.
+    /// Writes queued frames, in batches, until the connection fails. The `drained` callback is passed on to [`write_all`].
     pub(crate) async fn run(
         mut self,
         mut write: WriteHalf<Box<dyn Stream>>,

@@ -32,8 +32,8 @@ impl Renewals {
         false
     }
 
-    /// Marks a session as expiring and returns `None`, unless it was renewed after `since`.
-    /// In that case it returns the time of the renewal.
+    /// If the session was renewed after `since`, returns the time of that renewal. Otherwise marks the session as expiring and returns
+    /// `None`.
     pub fn end(&self, tenancy: &Tenancy, id: &Str, since: Instant) -> Option<Instant> {
         let mut all = self.0.lock();
         let last = all.entry((tenancy.clone(), id.clone())).or_insert(Last::Ending);

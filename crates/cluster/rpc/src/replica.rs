@@ -8,7 +8,8 @@ use types::{
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Minimum listing size, in rows, for using change queries. A smaller listing is cheaper to resend, as all watchers share one result.
+/// Minimum number of rows in a result for it to be watched with incremental change queries. A smaller result is cheaper to resend in full,
+/// because all watchers share it.
 const ROWS_MIN: usize = 32;
 
 /// The last result of one query, kept only if it is large enough for change queries to save traffic.
@@ -18,7 +19,7 @@ pub struct Replica(Option<Box<Listing>>);
 #[derive(Debug)]
 struct Listing {
     rows: QueryResult,
-    /// The index that the plain listing query would report.
+    /// The index that an ordinary query for the whole list would report.
     index: u64,
     filtered_by_acls: bool,
     since: u64,
@@ -63,7 +64,7 @@ impl Replica {
         Ok(QueryResponse { meta, result })
     }
 
-    /// Applies a response to the cached listing, taking the listing out of `self`.
+    /// Takes the cached listing out of `self`, and returns it with a query response applied.
     fn updated(&mut self, result: QueryResult, meta: QueryMeta) -> Result<Listing, MismatchedRows> {
         let known = self.0.take();
         let QueryMeta { index: since, filtered_by_acls, .. } = meta;

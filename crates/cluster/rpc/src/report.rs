@@ -88,7 +88,7 @@ pub struct AutopilotReport {
     pub healthy: bool,
     /// Number of voters that may fail simultaneously without losing the quorum.
     pub failure_tolerance: u64,
-    /// Number of servers that may fail in sequence, if standbys replace them where available.
+    /// Number of servers that may fail one after another, assuming that a failed voter is replaced by a standby where one is available.
     pub optimistic_failure_tolerance: u64,
     /// The servers.
     pub servers: Vec<ServerReport>,

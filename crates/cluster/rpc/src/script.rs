@@ -25,7 +25,7 @@ pub struct Script {
 }
 
 impl Script {
-    /// Creates a script with one line per query: an index and a result, or an error.
+    /// Creates a mock reader that answers each query with the next item of `lines`: an index and a result, or an error.
     pub fn new(lines: impl IntoIterator<Item = Line>) -> Self {
         let state = State { lines: lines.into_iter().collect(), requests: Vec::new() };
         Self { begun: Instant::now(), lines: state.lines.len(), state: watch::Sender::new(state) }

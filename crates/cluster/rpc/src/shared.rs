@@ -47,7 +47,8 @@ impl QueryKey<'_> {
 }
 
 struct CachedRun {
-    /// The queried state version, compared by address. `Weak` prevents reuse of the address without keeping the rows alive.
+    /// The state store version that was queried, compared by pointer. `Weak` keeps the pointer from being reused without keeping the rows
+    /// alive.
     store: Weak<Store>,
     found: Arc<OnceLock<Shared>>,
 }

@@ -18,7 +18,7 @@ pub struct Tunnel {
 
 /// Opens tunnels to servers that are not directly reachable and therefore have synthetic addresses.
 pub trait Tunnels: Send + Sync + 'static {
-    /// Whether `to` is the synthetic address of a server.
+    /// Whether `to` is a synthetic server address, which can be reached only through a tunnel.
     fn leads_to(&self, to: SocketAddr) -> bool;
     /// Opens an RPC tunnel. The implementation applies its own timeouts.
     ///

@@ -310,7 +310,7 @@ async fn recover(world: &Arc<World>) {
     }
 }
 
-/// Runs one seed, and returns the failures and the number of lost disks.
+/// Runs the simulation for one seed. Returns the failed checks and the number of disks that were wiped.
 pub async fn history(seed: u64) -> (Vec<String>, usize) {
     let root = RngSeed::fixed(seed);
     let mut rng = root.fork("events");
@@ -352,7 +352,7 @@ pub async fn history(seed: u64) -> (Vec<String>, usize) {
     (world.journal.failures(), world.journal.disks_lost())
 }
 
-/// Delays some entries until their follower has lost its disk, and the leader has compacted the following entries into a snapshot.
+/// Delays log entries on their way to a follower. They arrive after the follower has lost its disk and the leader has taken a snapshot.
 pub async fn late_entries_after_a_snapshot() -> Vec<String> {
     let world = World::started(1, 3).await;
     world.up()[0].bootstrap(world.everyone()).await.unwrap();

@@ -119,7 +119,7 @@ async fn a_server_that_a_recovery_left_out_does_not_return_with_its_log() {
     servers[2].shutdown().await;
     assert!(matches!(start(&Net::default(), 3, &files[2], 4).await, Err(raft::StartError::LeftOut { .. })));
 
-    // Recovering the excluded server supersedes the first recovery.
+    // A later recovery, run on the server that was left out, supersedes the first recovery.
     let (other, storage) = (Net::default(), Storage { files: Arc::new(files[2].clone()), ..storage });
     recovery::rewrite(ServerId(3), &storage, &[Server { id: ServerId(3), peer: peer(3), voter: true }])
         .unwrap();

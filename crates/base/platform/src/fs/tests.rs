@@ -57,7 +57,7 @@ fn a_data_directory_is_protected_and_gets_no_streams() {
     let dir = tempfile::tempdir().unwrap();
     let new = dir.path().join("new");
     create_data_dir(&new).unwrap();
-    // Use a private parent directory, because Wine adds the parent's entries even to a protected ACL.
+    // Use a private parent directory, because Wine makes even a protected ACL inherit its parent's entries.
     let old = new.join("old");
     fs::create_dir(&old).unwrap();
     create_data_dir(&old).unwrap();

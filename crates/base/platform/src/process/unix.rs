@@ -194,7 +194,7 @@ impl Watchdog {
 }
 
 impl Drop for Watchdog {
-    /// Stops the watchdog before its pipe closes, so that it does not fire.
+    /// Kills the watchdog process before its pipe closes, because the watchdog treats a closed pipe as this process's death.
     fn drop(&mut self) {
         let _stopped = self.0.kill().and_then(|()| self.0.wait());
     }

@@ -167,7 +167,7 @@ pub fn log_event(severity: Severity, text: &str) {
     }
 }
 
-/// Queries the state of another service. Blocks, and needs no administrator rights.
+/// Queries the state of another service. This is a blocking call, and needs no administrator rights.
 pub fn state(name: &str) -> io::Result<State> {
     let status = ServiceManager::local_computer(None::<&str>, ServiceManagerAccess::CONNECT)
         .and_then(|manager| manager.open_service(name, ServiceAccess::QUERY_STATUS)?.query_status());

@@ -71,7 +71,7 @@ impl Dialect {
                     out.line(format_args!("{name}:{sum}|ms{end}"));
                     return;
                 }
-                // Scale the bucket midpoints so that they add up to the exact sum.
+                // Scale the midpoints of the histogram buckets, so that the emitted samples add up to the exact sum.
                 let approximate_sum: f64 = sizes.iter().map(|(value, n)| value * f64::from(*n)).sum();
                 let scale = if approximate_sum > 0.0 { sum / approximate_sum } else { 1.0 };
                 for (value, n) in sizes {

@@ -134,7 +134,7 @@ pub(crate) trait Added {
     }
     /// Whether any tagged field is set, not counting nested records.
     fn has_tags(&self) -> bool;
-    /// Returns the format support needed to decode this record's tagged fields, including those of nested records.
+    /// Returns what an agent must support in order to decode this record's tagged fields, including those of nested records.
     fn needs(&self) -> Needs;
     /// Writes the known tagged fields, and returns the unknown ones.
     fn write_tags(&self, out: &mut Tags) -> Result<&Unknown, CodecError>;
@@ -213,7 +213,7 @@ fn items(record: &dyn Added) -> Result<Items, CodecError> {
     Ok(tags.finish(record.record(), unknown))
 }
 
-/// Fails if positional encoding would lose a field. The codec responds by encoding the message again with tags.
+/// Fails if positional encoding would lose a field of `record`. The codec then encodes the message again in the tagged layout.
 fn check_positional(record: &dyn Added) -> Result<(), CodecError> {
     if layout::current() == Layout::Lossy {
         return Ok(());

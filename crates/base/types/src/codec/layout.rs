@@ -31,7 +31,7 @@ pub struct Critical {
     pub field: &'static str,
 }
 
-/// The format support that a reader needs in order to decode a value's tagged fields.
+/// The requirements that a value's tagged fields place on the agent that decodes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Needs {
     /// The format version that introduced the value's newest field, ignoring fields that can be packed into formats 1 to 3.
@@ -69,7 +69,7 @@ pub(crate) fn is_tagged() -> bool {
     matches!(current(), Layout::Tagged { .. })
 }
 
-/// Records that decoding the current message also needs the format support in `more`.
+/// Adds `more` to the requirements for decoding the current message.
 pub(super) fn note(more: Needs) {
     let Needs { format, critical, unknown } = NEEDS.get();
     NEEDS.set(Needs {
@@ -106,8 +106,8 @@ pub(super) fn scoped<R>(layout: Layout, work: impl FnOnce() -> R) -> (R, Needs) 
     (result, NEEDS.get())
 }
 
-/// Runs `serialize` in the positional layout if `format` allows it, and in the tagged layout if that is insufficient. Returns the result
-/// and the format version needed to read it, which is at least `format`.
+/// Runs `serialize` in the oldest layout that can represent the value, but no older than `format`. Returns the result and the format
+/// version needed to read it, which is at least `format`.
 pub fn lowest<R>(format: u8, mut serialize: impl FnMut() -> R) -> (R, u8) {
     let mut layout = if format < TAGGED { Layout::Positional } else { Layout::WHOLE };
     loop {

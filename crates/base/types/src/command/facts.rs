@@ -10,7 +10,7 @@ use crate::{
 /// Which agents may originate a command, from least to most trusted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Writer {
-    /// Any agent, on behalf of its clients.
+    /// Any agent may submit the command on behalf of its API clients.
     Agent,
     /// A server of any datacenter may submit the command.
     AnyServer,
@@ -39,7 +39,8 @@ pub(super) const fn global(format: u8) -> Facts {
     Facts { global: true, ..local(format) }
 }
 
-/// The facts of a command that writes a config entry. It is applied in the primary datacenter if the entry's kind is replicated.
+/// The properties of a command that writes a config entry. The command is applied in the primary datacenter if entries of `kind` are
+/// replicated.
 pub(super) const fn of_entry(kind: EntryKind, format: u8) -> Facts {
     Facts { global: kind.is_shared(), ..local(format) }
 }

@@ -36,7 +36,7 @@ impl EntryBody {
                         || policy.direct_response.is_some()
                         || policy.redirect.is_some()
                 };
-                // Drop all rules, not just the restrictive ones. Otherwise a broader rule could match the requests of a dropped rule.
+                // If any rule restricts access, drop all rules. Dropping only that rule could let a broader rule match its requests.
                 if b.rules.iter().any(restricts) || !b.external_services.is_empty() {
                     b.rules.clear();
                 }
@@ -60,7 +60,7 @@ impl EntryBody {
         }
     }
 
-    /// Whether any added field is set.
+    /// Whether the entry sets any field that was added to its record type after that type's first release.
     pub fn has_added_fields(&self) -> bool {
         let mut added = AddedFields::default();
         self.show_fields(&mut added);

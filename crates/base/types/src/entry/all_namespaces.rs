@@ -11,10 +11,10 @@ use std::{collections::BTreeMap, sync::Arc};
 pub const ALL_NAMESPACES_PRECEDENCE: i64 = 3;
 
 impl ConfigEntry {
-    /// Whether this is its partition's normalized `service-intentions` entry for the destination `*/*`.
+    /// Whether this is a valid, normalized `service-intentions` entry for the destination `*/*`.
     ///
-    /// Releases before format 4 wrote `*/*` entries with higher precedences to the Raft log, then rejected them on apply. Such entries must
-    /// not match here, so that replaying the log still rejects them.
+    /// Releases before format 4 could write a `*/*` entry to the Raft log, and then rejected it on apply. Such an entry is recognized by
+    /// its higher source precedences, and returns false so that replaying the log still rejects it.
     pub fn is_for_all_namespaces(&self) -> bool {
         let EntryBody::ServiceIntentions(body) = &self.body else { return false };
         self.name == ANY

@@ -252,7 +252,8 @@ record!(
         /// Requests are sent with HTTP/2.
         http2: bool = "HTTP2" omit,
         tls: Option<ExternalTls> = "TLS" omit,
-        /// Marks this backend as a stand-in for an invalid reference. The proxy responds with HTTP 500, or closes the TCP connection.
+        /// Marks a placeholder for a backend whose reference is invalid. The proxy responds to its traffic with HTTP 500, or closes the TCP
+        /// connection.
         unresolved: bool = "Unresolved" omit,
     }
 );

@@ -138,7 +138,7 @@ impl IntentionSource {
         destination.named(&self.partition, &self.namespace)
     }
 
-    /// Whether the source has an explicit tenancy, which the first release does not support.
+    /// Whether the intention source names a partition or namespace, which the first release does not support.
     pub fn has_explicit_tenancy(&self) -> bool {
         !(self.namespace.is_empty() && self.partition.is_empty())
     }

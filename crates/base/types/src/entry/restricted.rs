@@ -19,13 +19,15 @@ impl ConfigEntry {
         self.meta.contains_key(RESTRICTED_KEY)
     }
 
-    /// Marks this entry as a restricted form. `format` is the format version that the full entry needs.
+    /// Marks this entry as a reduced copy for an older agent. `format` is the format version that the full entry needs.
     pub(super) fn mark_restricted(&mut self, format: u8) {
         self.meta.insert(Str::new_static(RESTRICTED_KEY), format!("format {format}").into());
     }
 
-    /// Returns the format version needed to serve an API gateway whose listeners share a port but differ in hostname or TLS passthrough, or
-    /// `None` for any other entry. Older agents apply one listener's settings to the whole port, and so could skip another's `ClientCA`.
+    /// Returns the format version that an agent needs to enforce this entry, if it is an API gateway whose listeners share a port but
+    /// differ in hostname or TLS passthrough.
+    ///
+    /// Older agents apply one listener's settings to the whole port, so they could skip another listener's `ClientCA`.
     pub fn enforcing_format(&self) -> Option<u8> {
         let EntryBody::ApiGateway(body) = &self.body else { return None };
         let mut ports = BTreeMap::new();
@@ -85,7 +87,7 @@ impl ConfigEntry {
             EntryBody::IngressGateway(body) => body.listeners.clear(),
             EntryBody::TerminatingGateway(body) => body.services.clear(),
             EntryBody::ApiGateway(body) => body.listeners.clear(),
-            // Keep the rules' match conditions, so that matching requests do not fall through to other routes.
+            // Make every rule respond with 403. Keep its match conditions, so that matching requests do not fall through to other routes.
             EntryBody::HttpRoute(body) => {
                 for rule in &mut body.rules {
                     *rule = HttpRule { matches: std::mem::take(&mut rule.matches), ..HttpRule::default() };
@@ -190,8 +192,10 @@ mod tests {
         assert_eq!(origins, ["all", "", "west", "shop"]);
     }
 
-    /// `close` must handle every entry kind that has a critical field. Otherwise the entry cannot be encoded for an older agent, whose
-    /// proxies would keep stale rules.
+    /// Checks that every config entry kind can be encoded for every older format. Otherwise an older agent's proxies would keep stale
+    /// rules.
+    ///
+    /// If this fails for a kind with a new critical field, handle that kind in `close`.
     #[test]
     fn every_declared_field_has_a_form_for_every_older_agent() {
         for kind in EntryKind::ALL {

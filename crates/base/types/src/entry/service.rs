@@ -151,7 +151,7 @@ record!(
         ports: Vec<PortSettings> = "Ports" praetor => packed(1),
         /// Whether intentions apply to the plaintext callers that `MutualTLSMode` admits. Always true for a port listed in `Ports`.
         plaintext_intentions: bool = "PlaintextIntentions" | "plaintext_intentions" praetor => packed(2),
-        /// Overrides the `mesh` entry for this service's transparent proxies.
+        /// Overrides the `mesh` config entry's `MeshDestinationsOnly` setting for this service's transparent proxies.
         mesh_destinations_only: Option<bool> = "MeshDestinationsOnly" | "mesh_destinations_only" praetor => packed(3),
         /// Number of trusted proxies that append to `X-Forwarded-For`. Determines the client address for intentions' `RemoteIPs`.
         trusted_hops: u32 = "TrustedHops" | "trusted_hops" praetor => packed(4),

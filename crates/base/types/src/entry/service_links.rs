@@ -36,7 +36,7 @@ pub enum LinkField<'a> {
     Split { index: usize, split: &'a Split },
     /// The redirect of a resolver.
     Redirect(&'a Redirect),
-    /// A `service-resolver` failover block itself, as opposed to an item of its `Targets`.
+    /// A target named directly in a `service-resolver` failover block, rather than in that block's `Targets` list.
     Failover { key: &'a str, failover: &'a Failover },
     /// A target of a failover.
     FailoverTarget { key: &'a str, index: usize, target: &'a FailoverTarget },

@@ -47,7 +47,8 @@ pub struct Field {
 }
 
 impl Shape {
-    /// Infers a field's shape from an accessor, because the macros do not know its type.
+    /// Returns the shape of the field that the accessor `_field` selects. The declaring macros cannot name the field's type, so it is
+    /// inferred.
     pub(super) fn of<R, T: Value>(_field: fn(&R) -> &T) -> Self {
         T::shape()
     }

@@ -48,7 +48,7 @@ pub enum Origin {
 /// An output for encoded values.
 #[allow(missing_docs, reason = "each method writes what its name says")]
 pub trait Sink {
-    /// Called for each non-default field in a record's `added` section. Returns whether the field should be written.
+    /// Decides whether to write a field that was added after the record's first release. It is called only for non-default values.
     fn added(&mut self, _name: &'static str, _origin: Origin) -> bool {
         true
     }
@@ -602,7 +602,7 @@ pub(super) fn is_field(key: &str, name: &str, aliases: &[&str]) -> bool {
     key.eq_ignore_ascii_case(name) || aliases.iter().any(|a| key.eq_ignore_ascii_case(a))
 }
 
-/// Writes a field from a record's `added` section, unless the field is empty or the sink declines it.
+/// Writes a field that was added to its record in a later release, unless the field is empty or `out` rejects it.
 pub(super) fn show_added(out: &mut dyn Sink, name: &'static str, origin: Origin, value: &impl Value) {
     if !value.is_zero() && out.added(name, origin) {
         out.key(name);

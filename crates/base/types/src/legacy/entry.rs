@@ -28,7 +28,8 @@ impl Packed for ConfigEntry {
     }
 }
 
-/// Returns the fallback entry for older agents, with the full body in its `Meta`.
+/// Returns a copy of the entry that older agents can decode: newer fields are removed from its body, and the full body is stored as JSON in
+/// `Meta`.
 pub(super) fn with_full_body(entry: &ConfigEntry) -> ConfigEntry {
     let mut out = entry.clone();
     out.meta.insert(Str::new_static(FULL_BODY_KEY), to_json(&entry.body).to_string().into());

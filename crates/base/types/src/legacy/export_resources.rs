@@ -52,7 +52,8 @@ pub fn is_in(entry: &ConfigEntry) -> bool {
     entry.meta.keys().any(|key| is_chunk(key))
 }
 
-/// Removes the resource keys from an entry's `Meta`, even if they are damaged, and returns the resources.
+/// Extracts the export resources that are embedded in an entry's `Meta`. Their keys are removed from `Meta` even if the resources are
+/// corrupt.
 pub(crate) fn take(entry: &mut ConfigEntry) -> Result<Vec<Arc<ExportResource>>, DamagedResources> {
     if !is_in(entry) {
         return Ok(Vec::new());
@@ -104,7 +105,8 @@ pub(crate) fn insert(meta: &mut Map, resources: &[Arc<ExportResource>]) -> bool 
     false
 }
 
-/// Embeds an empty resource list in the entry's `Meta`. Format 3 writes no key for an empty list, which looks the same as having no list.
+/// Embeds an explicit, empty resource list in the entry's `Meta`. Format 3 writes no key for an empty list, so there it cannot be told
+/// apart from a missing list.
 pub fn insert_empty(entry: &mut ConfigEntry) {
     entry.meta.insert(format!("{KEY_PREFIX}0").into(), Str::new_static("[]"));
 }

@@ -74,7 +74,8 @@ impl Packed for ServiceProxy {
     }
 
     fn unpack(&mut self) -> Result<(), CodecError> {
-        // Leave an invalid value in `Config`. Format 3 writes only valid ports, so such a value is user data stored by format 1 or 2.
+        // If the reserved key does not hold valid ports, leave it in `Config`. Format 3 writes only valid ports, so the value must be user
+        // data from format 1 or 2.
         if let Ok(ports) = take_ports(&mut self.config) {
             self.local_ports = ports.into();
         }

@@ -1,5 +1,5 @@
-//! Formats 1 to 3 store a reference's partition and namespace in its name, separated by NUL. No object has such a name, so on an agent that
-//! does not know this encoding, the reference matches nothing.
+//! In formats 1 to 3, a reference to another object stores the partition and namespace inside the object's name, separated by NUL. No real
+//! name contains NUL, so the reference matches nothing on an agent that does not know this encoding.
 
 use crate::{
     Str,
@@ -10,9 +10,9 @@ use crate::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const SEPARATOR: char = '\0';
-/// A placeholder peer name that keeps an intention source from matching on agents of formats 1 and 2. It is set on sources that allow a
-/// sameness group, because those agents would ignore the group and allow the local service of the same name. Sources that only restrict
-/// access do not need it.
+/// A placeholder peer name for intention sources that allow a sameness group. Agents of formats 1 and 2 ignore the group, and would allow
+/// the local service of the same name. With this peer name, the source matches nothing on those agents. Sources that only restrict access
+/// do not need it.
 const GROUP_PEER: &str = "\0";
 
 fn join(partition: &str, namespace: &str, name: &str) -> Option<Str> {

@@ -18,7 +18,7 @@ use std::{
 pub struct Guarded(BTreeMap<(Tenancy, Str), BTreeSet<Str>>);
 
 impl Guarded {
-    /// Collects the listeners on which any route in `entries` denies requests.
+    /// Collects the gateway listeners that have a route in `entries` that can deny requests.
     pub fn by<'a>(entries: impl Iterator<Item = &'a Arc<ConfigEntry>>) -> Self {
         let mut out = Self::default();
         for entry in entries {
@@ -41,7 +41,7 @@ impl Guarded {
         }
     }
 
-    /// Whether the entry is a route that an older agent would serve on the same listener as a denying route.
+    /// Whether an older agent would serve the route `entry` on a listener that also has a route that can deny requests.
     fn covers(&self, entry: &ConfigEntry) -> bool {
         let is_guarded = |parent: &ResourceReference| {
             let section = &parent.section_name;

@@ -1,5 +1,5 @@
-//! Formats 1 to 3 store a service instance's named [`ports`] in its tagged addresses. They store an imported sidecar's `PeerMeta` in its
-//! proxy `Config`, which is otherwise unused.
+//! Encodes the newer fields of a service instance for formats 1 to 3. Named [`ports`] go into the instance's tagged addresses. An imported
+//! sidecar's `PeerMeta` goes into its proxy `Config`, which is otherwise unused.
 
 use super::ports;
 use crate::{
@@ -51,7 +51,8 @@ impl Packed for NodeService {
     }
 }
 
-/// Unpacks each instance's `PeerMeta`. `NodeService::unpack` skips these instances, because their peer name is not set until apply.
+/// Unpacks the `PeerMeta` of each imported instance. `NodeService::unpack` cannot do so, because the instance's peer name is not set until
+/// the command is applied.
 impl Packed for Import {
     fn unpack(&mut self) -> Result<(), CodecError> {
         for row in &mut self.set {

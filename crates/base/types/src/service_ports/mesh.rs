@@ -13,7 +13,8 @@ use std::{
 
 /// The base of the services' virtual IP range, 240.0.0.0.
 const SERVICES_BASE: u32 = 0xF000_0000;
-/// Ports have virtual addresses in 248.0.0.0/5: 16 bits identify the service, and the remaining bits the port.
+/// The base of 248.0.0.0/5, the range of virtual IPs for named service ports. Of the host bits, 16 identify the service and the rest the
+/// port.
 const PORTS_BASE: u32 = 0xF800_0000;
 const SLOT_BITS: u32 = 11;
 /// Maximum number of services whose named ports can have virtual IPs.

@@ -19,7 +19,8 @@ const UNCHECKED_TIMEOUT: Duration = Duration::from_secs(18);
 /// A partition's name, with the name and heartbeat index of one agent that runs its external checks, or `None` if no agent does.
 type Observation = (Str, Option<(Str, u64)>);
 
-/// When this leader first observed each current heartbeat, and each partition without checkers.
+/// Measures how long each external check agent has been silent, and how long each partition has had no such agent. It stores when this
+/// leader first saw the current heartbeat or the absence.
 #[derive(Default)]
 pub(crate) struct Silence(BTreeMap<Observation, Instant>);
 

@@ -140,7 +140,7 @@ impl<R> Duties<'_, R> {
         Ok(refused)
     }
 
-    /// Reconciles every member, and nodes whose reap event was missed.
+    /// Reconciles the catalog with every gossip member. Also cleans up nodes whose member was reaped without this leader seeing the event.
     pub(crate) async fn full_pass(&mut self) -> Result<(), Halt> {
         let mut gossip = BTreeSet::new();
         for tenancy in self.partitions().await? {
@@ -157,8 +157,8 @@ impl<R> Duties<'_, R> {
         }
         let is_member = |owner: &Tenancy, name: &Str| nodes.get(owner).is_some_and(|n| n.contains_key(name));
         gossip.retain(|(owner, name)| !is_member(owner, name));
-        // Deregister nodes without a member only after a grace period. The member list may be incomplete after startup, or the nodes may
-        // come from a restored snapshot.
+        // Wait for a grace period before deregistering a node that is not a gossip member. The member list may be incomplete after startup,
+        // or the node may come from a restored snapshot.
         let now = self.started.elapsed();
         let is_complete = now >= self.config.reconcile_interval;
         for (owner, node) in

@@ -92,7 +92,7 @@ impl Catalog {
         !matches!(self.apply(&Command::Register(Box::new(register))), CommandResponse::Refused(_))
     }
 
-    /// Id, address, gossip check and services of a node.
+    /// Returns a node's ID, address, `serfHealth` status and number of services.
     fn node(&self, name: &str) -> Option<(Str, Str, Str, usize)> {
         let rows = self.rows(name);
         let serf = rows.checks.iter().find(|c| c.check_id.as_str() == SERF_HEALTH);
@@ -131,7 +131,7 @@ fn a_member_of_a_partition_is_registered_there_alone() {
     let mut member = named("web", 2, Alive);
     member.tags.insert(PARTITION_TAG.into(), "team".into());
     assert_eq!(member.tenancy(), team);
-    // While the member's partition does not exist, nothing is written to any other partition.
+    // The member's partition does not exist yet, so its node must not be registered in any partition.
     for write in c.plan(std::slice::from_ref(&member), &[("web", Gone::Unknown)]) {
         c.apply(&write);
     }
@@ -313,7 +313,7 @@ fn cloned_servers_are_hidden_from_autopilot() {
     let filtered = without_clones(&pool, &[raft(1, true), raft(2, true)]).expect("there is a copy");
     assert_eq!(filtered, pool[1..]);
     assert_eq!(without_clones(&pool[1..], &[]), None);
-    // Once the original server has failed, the clone counts as an address change, which the Raft configuration must adopt.
+    // Once the original server has failed, the clone is treated as that server at a new address, so it is no longer filtered out.
     let pool = [copy, Member { status: Failed, ..first }];
     assert_eq!(without_clones(&pool, &[raft(2, true)]), None);
 }

@@ -116,8 +116,8 @@ fn servers_that_leave_and_rejoin_demote_no_other() {
     }
 }
 
-/// Upgrades the followers one at a time: each stops, returns upgraded and awaits promotion. Meanwhile the last server fails briefly. The
-/// leader changes at step `election_at`.
+/// Simulates a rolling upgrade in which each follower stops, restarts on the new version and awaits promotion. The last server also fails
+/// briefly during the upgrade. A new leader is elected at step `election_at`.
 fn upgrade_one_by_one(size: u8, while_away: MemberStatus, election_at: u8) {
     let mut w = mixed(&"......."[..size.into()], &vec!["1"; size.into()], size);
     let step = |w: &mut World, number| {

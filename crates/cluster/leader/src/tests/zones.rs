@@ -135,7 +135,7 @@ fn a_zone_waits_for_its_own_server_to_be_stable() {
 fn a_vote_is_not_taken_where_it_is_needed() {
     let mut w = divided("aab", 3);
     w.set(3, Failed);
-    // Demoting the second server of zone a would leave only one of two voters alive.
+    // No server is demoted. Demoting zone a's second server would leave two voters, of which only one is alive.
     assert_eq!(w.at(STABLE), []);
     w.set(3, Alive);
     w.config.min_quorum = 3;

@@ -39,8 +39,8 @@ pub(super) struct PartitionClient {
     targets: Mutex<Vec<String>>,
 }
 
-/// Builds the default pool's settings, with its own gossip snapshot file. `local.snapshot` is left to the partition's pool, because an
-/// older release reads that file after a rollback.
+/// Builds the default pool's settings, with a separate file for the saved member list. The usual file, `local.snapshot`, belongs to the
+/// partition's pool, because an older release reads that file after a rollback.
 fn default_pool(lan: &Lan, own: &GossipHandle, participation: Participation) -> DriverConfig {
     let snapshot_file = lan.config.snapshot_file.as_ref().map(|file| file.with_file_name("default.snapshot"));
     DriverConfig { snapshot_file, keyring: own.keys(), participation, ..lan.config.clone() }
@@ -74,7 +74,7 @@ impl PartitionClient {
         Ok((this, members, events))
     }
 
-    /// Returns the partition's pool. During a fallback, the agent's primary pool is the default pool instead.
+    /// Returns the gossip pool of this client's partition, even while the client has fallen back to the default pool.
     pub(super) fn partition_pool(&self) -> &GossipHandle {
         &self.own
     }
@@ -188,7 +188,8 @@ impl PartitionClient {
         tokio::join!(self.own.leave(), default);
     }
 
-    /// Keeps this client connected to the servers, falling back to the default pool only while a server requires it.
+    /// Keeps this client agent in a gossip pool with the servers. It uses the default pool instead of its partition's pool only while a
+    /// server requires that.
     async fn run(&self) {
         let mut rng = self.lan.seed.fork("partition pool");
         let mut former = [self.observer.rejoin_targets(), self.own.rejoin_targets()].concat();
@@ -210,8 +211,8 @@ impl PartitionClient {
         }
     }
 
-    /// Moves from the default pool to the partition's pool if all servers support that.
-    /// Returns whether this client is now where it belongs.
+    /// Moves this client from the default pool to its partition's pool, if all servers support that. Returns whether it is now in the right
+    /// pool.
     async fn settle(&self) -> bool {
         let Some(pool) = self.default_pool() else { return self.is_served() };
         copy_keys(&pool, &self.own).await;

@@ -22,10 +22,11 @@ impl GossipPools {
         keyring_of(&self.members.pool(), datacenter, op, &[]).await
     }
 
-    /// Runs `op` in a server's LAN pools. With `wan`, it also runs in the WAN pool, which counts as part of the default partition.
+    /// Runs the keyring operation `op` in a server's LAN pools. With `wan`, it also runs in the WAN pool, which counts as part of the
+    /// default partition.
     ///
-    /// `only` restricts the operation to one partition. Without `only`, a change skips partitions that share no key with the default pool:
-    /// they were separated on purpose, and must not learn the default pool's new key.
+    /// `only` restricts the operation to one partition. Without `only`, a key change skips partitions that share no key with the default
+    /// pool. Those were separated on purpose, and must not learn the default pool's new key.
     pub async fn keyring(
         &self,
         datacenter: &str,

@@ -21,7 +21,7 @@ use types::{
 const POOLS_MAX: usize = 1024;
 /// Delay before a pool that failed to start is tried again.
 const RETRY: Duration = Duration::from_secs(10);
-/// Interval for polling the default pool's keyring while the datacenter has a server without partition pools.
+/// How often to poll the default pool's keyring for changes while some server does not run per-partition gossip pools.
 const KEYS_INTERVAL: Duration = Duration::from_millis(500);
 const PACE: Pace = Pace {
     wait: Duration::from_secs(300),
@@ -51,7 +51,8 @@ struct Pools {
     default: watch::Sender<DefaultPool>,
     /// Maps each partition to the creation index and tasks of its running pool, or to `None` if it should have no pool.
     current: BTreeMap<Str, Option<(u64, Tasks)>>,
-    /// The default pool's keys at the last check. Tracked only while some server lacks partition pools.
+    /// The default pool's encryption keys at the last check. They are tracked only while some server does not run per-partition gossip
+    /// pools.
     keys: Option<Keyring>,
 }
 
@@ -102,7 +103,8 @@ impl Pools {
     async fn observe_default(&mut self) {
         let own = self.members.pool();
         let seen = DefaultPool::of(&own.members(), &own.local_member().name);
-        // Copy key changes to the partition pools, because a server without such pools rotates only the default pool's keys.
+        // Copy changes of the default pool's keys to the partition pools. A server that runs no partition pools rotates only the default
+        // pool's keys.
         let keys = own.keys().filter(|_| seen.fallback);
         self.default.send_if_modified(|before| std::mem::replace(before, seen.clone()) != seen);
         if let (Some(before), Some(now)) = (std::mem::replace(&mut self.keys, keys.clone()), keys)

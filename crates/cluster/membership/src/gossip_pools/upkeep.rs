@@ -1,6 +1,6 @@
-//! Keeps one partition's pool on a server in sync with the other servers.
+//! Keeps a server's gossip pool for one partition in sync with the other servers.
 //!
-//! The servers join each other in the pool only once it has a client. Until then the pool runs no timers and sends nothing.
+//! The servers join each other in this pool only once it has a client agent. Until then, the pool runs no timers and sends nothing.
 
 use super::lan::shares_a_key;
 use crate::members::{
@@ -151,8 +151,8 @@ impl Upkeep {
         answered && clients.is_empty()
     }
 
-    /// Adopts another server's keys for this pool. A new server needs this if an operator has given the pool different keys from the
-    /// default pool.
+    /// Copies the encryption keys of this partition's pool from the server `peer`. A new server needs this if an operator has given the
+    /// pool keys that differ from the default pool's.
     async fn adopt_keys(&self, peer: &Member) -> bool {
         let default = self.members.pool();
         let Some(shared) = default.keys().filter(|shared| shares_a_key(&self.pool, shared)) else {

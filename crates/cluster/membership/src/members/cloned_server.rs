@@ -27,7 +27,7 @@ async fn is_registered(own: &AsServer, twin: &NodeName, id: &str) -> bool {
 
 /// Shuts this server down if another live server registered the same node ID first.
 ///
-/// `mark_copied` records the other server's name, so that this one refuses to start again.
+/// `mark_copied` persists the other server's name, which prevents this server from starting again.
 pub fn watch(
     settings: &Settings,
     members: &Members,
@@ -60,7 +60,8 @@ pub fn watch(
                     return;
                 }
             }
-            // Wake when the grace period ends, then periodically, because the node that owns the ID in the catalog may still change.
+            // Wake when the grace period for a duplicate node ID ends. After that, wake periodically, because the catalog may still assign
+            // the ID to the other node.
             let now = Instant::now();
             let due = since.map(|at| at + duplicate_node_id::REPORT_AFTER);
             let next = due.map(|due| if due > now { due } else { now + RECHECK_INTERVAL });

@@ -152,7 +152,7 @@ impl Members {
         self.0.changes.send_modify(|version| *version += 1);
     }
 
-    /// Forwards the member and user events of `pool` until `tasks` shut down. It must be called for a pool before `set_pool` can select it.
+    /// Forwards the member events and user events of `pool` until `tasks` shut down. Call this before passing the pool to `set_pool`.
     pub(crate) fn attach(&self, pool: &GossipHandle, mut events: mpsc::Receiver<MemberEvent>, tasks: &Tasks) {
         let Some(mut user_events) = pool.user_events() else { return };
         let (this, pool, stop) = (self.clone(), pool.clone(), tasks.shutdown().clone());
@@ -223,7 +223,8 @@ impl Members {
         self.0.partitions.lock().remove(partition);
     }
 
-    /// Marks `pool` as synced with the other servers, and replays the member events that the leader skipped before the sync.
+    /// Marks `pool` as synced with the other servers. Then re-sends an event for each failed or departed member, because the leader ignored
+    /// those events before the sync.
     pub(crate) async fn set_synced(&self, pool: &GossipHandle) {
         let partition = pool.partition().unwrap_or_default();
         if let Some(entry) = self.0.partitions.lock().get_mut(partition) {

@@ -9,7 +9,7 @@ use types::{
 
 /// The gossip tag by which a server announces that it runs a separate pool for each partition.
 pub(crate) const POOLS_TAG: &str = "pools";
-/// Tag that tells a partition's clients to also join the default pool, because some server has no partition pools.
+/// Gossip tag that tells a partition's clients to also join the default pool, because some server does not run per-partition pools.
 pub(crate) const FALLBACK_TAG: &str = "fallback";
 /// Suffix of a server's name in a partition's pool, so that a client can use the same node name.
 pub(crate) const SERVER_SUFFIX: &str = "@server";
@@ -24,7 +24,8 @@ pub(crate) fn has_pools(member: &Member) -> bool {
     is_server(member) && !member.tag(POOLS_TAG).is_empty()
 }
 
-/// Whether the member is a server without partition pools that could still become leader or rejoin.
+/// Whether the member is a server that does not run per-partition gossip pools. A server that has left does not count; a failed one may
+/// rejoin.
 pub(crate) fn lacks_pools(member: &Member) -> bool {
     is_server(member) && !has_pools(member) && member.status != MemberStatus::Left
 }

@@ -64,7 +64,7 @@ fn key_of(row: &CheckServiceNode) -> InstanceKey {
 /// Adds the changes between the received and stored instances to `batch`. Removals go last, so the service never looks empty.
 pub(super) fn service(input: Input<'_>, batch: &mut Batch) -> Outcome {
     let Input { key, value, stored, trust_domain, room, known } = input;
-    // An entry is set to `None` when its instance is found in the resource.
+    // Each stored instance is set to `None` once it is found among the received ones. Those that remain have been removed by the peer.
     let mut rows: HashMap<_, _> = stored.iter().map(|row| (key_of(row), Some(row))).collect();
     let (mut usage, mut digests) =
         (Usage::default(), Digests::with_capacity(known.as_ref().map_or(0, Digests::len)));

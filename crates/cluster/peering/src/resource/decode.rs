@@ -197,7 +197,7 @@ fn text_field(message: &[u8], wanted: u64) -> Result<&str, Refusal> {
     Ok(found)
 }
 
-/// Adds an entry to a map, unless `read` returns `None` for its key and value.
+/// Decodes one protobuf map entry into `map`. `read` converts the value, or returns `None` to skip the entry.
 fn entry<T>(
     entry: Value<'_>,
     map: &mut Option<BTreeMap<Str, T>>,

@@ -1,4 +1,4 @@
-//! Tokens, the stream's state, pacing and status.
+//! Tests of peering tokens, the stream's protocol state, rate limits and the reported status.
 
 use super::*;
 use crate::{

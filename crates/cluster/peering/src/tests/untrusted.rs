@@ -240,7 +240,8 @@ fn instances_and_namespaces_are_limited() {
     (0..NAMESPACES_MAX).for_each(|n| pair.push(Kind::Service, &format!("p/ns{n}/web"), one.clone()));
     assert_eq!(pair.offer(Kind::Service, "p/excess/web", one), "more than 1000 namespaces");
 
-    // The instance limit still counts the stored instances after a reconnect. Planning the import enforces it, so no write is applied here.
+    // After a reconnect, the stored instances must still count towards the instance limit. The importer enforces the limit while planning,
+    // so the test need not apply the writes.
     pair.reconnect();
     let rows: Vec<_> =
         (0..=INSTANCES_MAX - NAMESPACES_MAX).map(|n| row(instance("db", &n.to_string()))).collect();

@@ -42,7 +42,7 @@ fn of_kind(kind: Option<EntryKind>) -> RequestArea {
 fn of_query(query: &Query) -> Option<RequestArea> {
     Some(match query {
         Query::Merged(query) | Query::AllNamespaces { query, .. } => {
-            // A wrapper query is always rate-limited, even if the inner query is exempt.
+            // A query that wraps another query is always rate-limited, even if the inner query is exempt.
             of_query(query).unwrap_or(RequestArea::Internal)
         }
         Query::Changes(query) => of_query(&query.listing).unwrap_or(RequestArea::Internal),

@@ -62,7 +62,7 @@ impl ClientLimits {
         }
     }
 
-    /// Registers the metric. Only the first call has an effect.
+    /// Registers the `rpc.rate_limit.client_exceeded` counters. Only the first call has an effect.
     pub fn measure(&self, metrics: &Metrics) {
         let counter = |limit: LimitType, op, mode| {
             let labels = [("limit_type", limit.as_str()), ("op", op), ("mode", mode)];
@@ -102,7 +102,7 @@ impl ClientLimits {
                 entries.push(Entry { name: entry.name.clone(), limiter, logged: None, logged_full: None });
             }
         }
-        // Put permissive entries last, so that they count only requests that the enforcing entries admitted.
+        // Check permissive limits last, so that they count only the requests that the enforcing limits admitted.
         entries.sort_by_key(|entry| entry.limiter.limit().mode != RequestLimit::ENFORCING);
         self.active.store(!entries.is_empty(), Ordering::Relaxed);
         self.loaded.store(store.request_limits_index(), Ordering::Release);

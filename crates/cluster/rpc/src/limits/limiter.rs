@@ -95,7 +95,7 @@ struct Table {
     buckets: AHashMap<(Key, bool), Bucket>,
     /// The token buckets used for clients that arrive while `buckets` is full.
     overflow: AHashMap<(Key, bool), Bucket>,
-    /// Whether `overflow` has gained a bucket since [`Limiter::take_overflowed`].
+    /// Whether a bucket has been added to `overflow` since the last call to [`Limiter::take_overflowed`].
     overflowed: bool,
     /// The number of buckets after the last sweep, and the time of that sweep.
     swept: Option<(usize, Instant)>,
@@ -104,8 +104,8 @@ struct Table {
 impl Table {
     /// Returns the token bucket for `key`. The main table evicts only fully refilled buckets, so eviction loses no state.
     ///
-    /// While the main table is full, new clients get buckets in the overflow table. A flood of clients can reset those buckets. With a
-    /// single shared bucket instead, it could lock out all other new clients.
+    /// While the main table is full, new clients get buckets in the overflow table, where a flood of clients can reset them. That is better
+    /// than one shared overflow bucket, which a flood could drain to lock out all other new clients.
     fn bucket(&mut self, key: (Key, bool), rate: f64, now: Instant) -> &mut Bucket {
         let len = self.buckets.len();
         let due = |(left, at): (usize, Instant)| {

@@ -28,13 +28,15 @@ impl Service {
         };
         let call = self.call(origin, &envelope);
         let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
-        // Do not charge a known token for its own resolution, which would use up the quota for the request that the agent is authorizing.
+        // An agent resolves a token in order to authorize a client's request. Do not count that against a known token's rate limit, or the
+        // resolution would use up the quota for the request itself.
         let token =
             Some(&envelope.token).filter(|token| !resolves || self.token_tenancy_now(token).is_none());
         let Some(Err(refusal)) = call.map(|call| limits.admit(call, token, Instant::now())) else {
             return self.handle(envelope);
         };
-        // Delay token resolution instead of rejecting it. An older agent would fall back to its ACL down policy, which may allow more.
+        // Delay a rate-limited token resolution instead of rejecting it. On a rejection, an older agent would apply its ACL down policy,
+        // which may allow more.
         let delayed = resolves.then_some(envelope);
         Box::pin(async move {
             limits.hold().await;
@@ -64,7 +66,8 @@ impl Service {
             Standing::Client => return false,
             Standing::Unverified => {}
         }
-        // A client agent may share a server's IP address, so exempt only the kinds of request that a server would send.
+        // The sender is unverified, so a server's IP address is not enough: a client agent may share it. Exempt a request from such an
+        // address only if it is of a kind that servers send.
         let sent_by = |servers: &ServerList| {
             servers.all().iter().any(|server| server.ip().to_canonical() == origin.address.to_canonical())
         };

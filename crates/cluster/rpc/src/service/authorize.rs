@@ -100,8 +100,8 @@ impl Service {
             return Err(RequestError::NoLeader);
         }
         match self.server_tasks.get().and_then(|tasks| tasks.take_reset_index(done)) {
-            // Reject a repeated bootstrap before proposing it.
-            // Otherwise it could succeed if a snapshot restore were applied just before it.
+            // Reject a repeated ACL bootstrap here instead of proposing it. If proposed, it could succeed after a concurrent snapshot
+            // restore.
             None if done > 0 => Err(RequestError::Refused(Str::from(bootstrap_closed(done)))),
             reset => Ok(reset),
         }

@@ -20,7 +20,7 @@ impl Service {
             && matches!(request.target, ExecuteTarget::Named(_))
     }
 
-    /// Completes a local result, failing over if it has no instances.
+    /// Finishes a prepared query that ran locally. If it found no instances and `fails_over` is set, tries the failover targets.
     pub(super) async fn executed(
         &self,
         request: Execute,

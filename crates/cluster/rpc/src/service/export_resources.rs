@@ -37,7 +37,8 @@ pub(super) fn is_written_without_resources(entry: &ConfigEntry, format: u8) -> b
 }
 
 impl Service {
-    /// Adds an explicit empty resource list to the entry, if an older agent is using this write to delete the last resource.
+    /// Adds an explicit, empty list of export resources to `entry`, if an older agent is using this write to delete the last export
+    /// resource.
     pub(super) async fn mark_last_deletion(
         &self,
         datacenter: Option<Str>,
@@ -87,8 +88,8 @@ impl Service {
         Ok(Response::Query(QueryResponse { meta, result: QueryResult::ConfigEntry(entry) }))
     }
 
-    /// Submits an export command. The leader rejects it if a server lacks format 4, or if it changes nothing. This then falls back to a
-    /// check-and-set write of the `exported-services` entry, which runs the same validation.
+    /// Submits an export command. If the leader refuses it, falls back to a check-and-set write of the `exported-services` entry, which is
+    /// validated in the same way. The leader refuses if a server lacks format 4, or if the command changes nothing.
     pub(super) async fn submit_export(
         &self,
         datacenter: Option<Str>,

@@ -83,8 +83,8 @@ impl Forwarded {
         };
         self.replaced = answer.is_none();
         if matches!(&answer, Some(Ok(Response::Query(found))) if found.meta.last_contact > CUT_OFF_AFTER) {
-            // The responding server is cut off from its leader.
-            // Schedule a leader check of it, so that later reads can move to a fresher server.
+            // The responding server has lost contact with its leader. Schedule a check of whether it still has one, so that later reads can
+            // move to a server with fresher state.
             drop(servers.monitor(server));
         }
         answer.unwrap_or(Err(RequestError::NotLeader))
@@ -96,7 +96,8 @@ impl Forwarded {
         let Some(ends) = self.wait_ends.filter(|ends| self.attempt_started < *ends) else { return false };
         let parked = now - self.attempt_started >= PARKED_AFTER;
         let resumes = if *error == RequestError::NoLeader {
-            // If the next server has no leader either, assume that the datacenter has no leader, and return the error.
+            // Retry on another server once. A second "no leader" error soon afterwards suggests that the whole datacenter has none, so
+            // return that error.
             parked && self.leader_lost.replace(now).is_none_or(|at| now - at > 2 * hold)
         } else {
             let lost =
@@ -117,7 +118,8 @@ impl Forwarded {
 }
 
 impl Service {
-    /// Until `shutdown`, checks for a lost leader on this server and on each server that has blocked queries.
+    /// Periodically checks whether this server, or any server on which our blocking queries are waiting, has lost its leader. Runs until
+    /// `shutdown`.
     pub fn check_servers(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             shutdown.race(async { tokio::join!(self.check_own_contact(), self.check_others()) }).await;
@@ -152,7 +154,7 @@ impl Service {
 
     async fn check_list(&self, servers: &ServerList, datacenter: Option<&str>) {
         for server in servers.take_monitored() {
-            // An unresponsive server is left for the connection's keepalive to detect.
+            // Act only if the server reports that it has no leader. The connection's keepalive detects an unresponsive server.
             if self.has_leader(server, datacenter).await != Some(false) {
                 continue;
             }

@@ -19,8 +19,9 @@ impl Service {
         command: Command,
     ) -> Result<(u64, CommandResponse), RequestError> {
         let needs = command.facts().format;
-        // Skip the local format check for heartbeats of agents that run external checks, so that an older server that is joining cannot
-        // block them. This is safe, because the leader repeats the check, and an older leader cannot decode the command at all.
+        // Fail early if some server cannot apply the command. Heartbeats of external check agents are exempt, so that an older server that
+        // is joining cannot block them. That is safe, because the leader repeats the check, and an older leader cannot decode the command
+        // at all.
         if self.is_own(datacenter.as_deref())
             && !is_checker_report(&command)
             && let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(needs))

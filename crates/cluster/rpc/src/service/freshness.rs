@@ -51,7 +51,8 @@ impl Service {
             && token != self.access.own_token()
     }
 
-    /// Whether to reject an inbound RPC because this server has no state. Forwarding could loop, so the sender must try another server.
+    /// Whether to reject an inbound RPC because this server has no state, so that the sender tries another server. Forwarding it instead
+    /// could loop.
     pub(super) fn rejects_without_state(&self, server: &ServerSide, envelope: &Envelope) -> bool {
         let stale = if let Body::Query { options, .. } = &envelope.body {
             options.consistency == Consistency::Stale
@@ -60,8 +61,8 @@ impl Service {
         } else {
             return false;
         };
-        // A non-stale request from another datacenter waits for a leader instead of being rejected,
-        // because its sender retries only a few times.
+        // Do not reject a request from another datacenter unless it is a stale read. Its sender retries only a few times, so it waits here
+        // for a leader.
         (stale || envelope.datacenter.is_none())
             && self.lacks_state_for(server, &envelope.token)
             && self.is_own(envelope.datacenter.as_deref())

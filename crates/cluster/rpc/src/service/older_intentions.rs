@@ -10,7 +10,7 @@ use types::{
     query::{IntentionsAbout, Query, QueryResult},
 };
 
-/// The namespaces into whose `*` intentions entry the sources of the `*/*` entry are copied.
+/// The namespaces in which to emulate the `*/*` intentions for an older agent, by copying their sources into the namespace's `*` entry.
 pub(super) enum Inlining {
     /// Only the given namespace, which is that of the proxy or the connection being authorized.
     Into(Tenancy),
@@ -19,7 +19,8 @@ pub(super) enum Inlining {
 }
 
 impl Inlining {
-    /// Returns `None` if an agent of this format can use the result unchanged.
+    /// Decides where to emulate the `*/*` intentions in the result of `query`. Returns `None` if an agent at `format` can use the result
+    /// unchanged.
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other query decides about a connection")]
     pub(super) fn of(query: &Query, format: u8) -> Option<Self> {
         match query {

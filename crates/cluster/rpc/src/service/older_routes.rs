@@ -8,7 +8,7 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Whether the query lists routes for an older gateway or an older secondary datacenter.
+/// Whether the query can return HTTP routes to an agent older than format 4, such as a gateway's agent or a secondary datacenter's leader.
 pub(super) fn are_listed(query: &Query, format: u8) -> bool {
     format < TAGGED
         && matches!(
@@ -17,7 +17,8 @@ pub(super) fn are_listed(query: &Query, format: u8) -> bool {
         )
 }
 
-/// Clears the rules of each route in `result` that shares a listener with a route that denies requests, in any namespace of `store`.
+/// Makes routes fail closed for older agents. A route in `result` loses its rules if it shares a listener with any route in `store` that
+/// can deny requests.
 pub(super) fn close(store: &Store, result: &mut QueryResult) {
     let all = run_query(store, &Query::AllConfigEntries, &[]).0;
     if let (QueryResult::ConfigEntries(listed), QueryResult::ConfigEntries(all)) = (result, all) {

@@ -31,8 +31,8 @@ impl Service {
         self.access.secondary && self.access.needs_primary(&server.hub.load(), token)
     }
 
-    /// Resolves a token in the primary datacenter and caches its permissions. If the primary has never confirmed the token, it is refused
-    /// regardless of the ACL down policy.
+    /// Resolves a token in the primary datacenter and caches its permissions. A token that the primary has never confirmed is refused,
+    /// whatever the ACL down policy says.
     pub(super) async fn resolve_in_primary(&self, token: &SecretToken) {
         let (config, cache, secret) = (self.access.config(), &self.access.primary_tokens, token.expose());
         if cache.lock().get(secret).is_some_and(|known| known.resolved_at.elapsed() < config.ttl) {
@@ -98,7 +98,8 @@ impl Service {
                 return self.read_with_retry(server, query, options).await;
             }
         }
-        // Do not forward a token resolution from a datacenter that takes this one for the primary. If each named the other, it would loop.
+        // Another datacenter is asking this secondary to resolve a token, so it believes that we are the primary. Do not forward the
+        // request: two datacenters that name each other as primary would loop.
         if options.datacenter.is_some() && matches!(query, Query::Acl(AclQuery::Resolve)) {
             return Err(not_found());
         }

@@ -17,7 +17,7 @@ use types::{
     query::{Consistency, Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// How long a stale change query waits for this server to reach an index that another server reported.
+/// How long a change query with stale consistency waits for this server to catch up to the index that the client got from another server.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a waiting change query asks the leader again to confirm that this server has caught up. The interval is long, because
 /// thousands of queries may be waiting on a partitioned server.
@@ -83,7 +83,7 @@ impl ports::Reader for Service {
         }
         let server = self.readable_now(options)?;
         let store = server.hub.load();
-        // Return no version for a rejected token, so that its request cannot be served from a cache.
+        // Return `None` for a rejected token, so that its request cannot be served from a cache.
         let caller = self.caller(server, &store, query, options).ok()?;
         let mut topics = topics_of(query, is_narrowed(options) || !caller.rights.allows_everything());
         topics.extend(acl::exports::topics(&caller, query).iter().cloned());
@@ -103,7 +103,8 @@ enum Detour {
 
 impl Service {
     fn detour(&self, server: &ServerSide, options: &QueryOptions) -> Option<Detour> {
-        // A server without state forwards stale reads. Other reads wait for the state, unless this server lags far behind the leader.
+        // A server without current state forwards stale reads. It makes other reads wait for the state, unless it lags far behind the
+        // leader.
         let may_leave = options.consistency == Consistency::Stale || server.consensus.is_stalled();
         if may_leave && self.lacks_state_for(server, &options.token) {
             Some(Detour::NoState)
@@ -176,8 +177,8 @@ impl Service {
         let now = Instant::now();
         let (mut hold, deadline) = (now + self.config.hold, now + self.wait(options));
         if options.consistency == Consistency::Stale && !server.has_state() {
-            // Let this server's internal watches wait longer for the initial state.
-            // After a timeout they would back off and see the state late.
+            // Give this server's internal watches longer to wait for its initial state. If they timed out, their backoff would delay them
+            // further.
             hold +=
                 options.max_wait.filter(|_| options.token == *self.access.own_token()).unwrap_or_default();
         }
@@ -214,8 +215,8 @@ impl Service {
             let until = if options.max_stale.is_some() { hold } else { hold.max(deadline) };
             Box::pin(self.await_index(server, query, until)).await;
         }
-        // This callback confirms that the state is fresh.
-        // A blocked query can wait through a leader change, because only committed entries are applied.
+        // A blocking query calls this to confirm that the local state is still fresh. The query can keep waiting through a leader change,
+        // because only committed entries are applied.
         let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
             Box::pin(async move {
                 if server.answers_stale(options) {
@@ -240,8 +241,8 @@ impl Service {
         };
         let give_up = async {
             sleep(LAG_TIMEOUT).await;
-            // Before sending a full listing, wait for a leader to confirm that this state is current.
-            // A stale one would revive failed instances.
+            // Before sending a full listing, wait for a leader to confirm that this server's state is current. A stale listing would make
+            // failed instances look healthy again.
             if query.relist {
                 let _ = timeout_at(until, self.await_confirmation(server, until)).await;
             }

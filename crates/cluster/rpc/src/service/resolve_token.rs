@@ -20,13 +20,13 @@ const DOWN_ACCESSOR: &str = "primary-dc-down";
 
 /// How long a client agent caches a token's tenancy, which can change only if the secret is reused for a new token.
 const TENANCY_TTL: Duration = Duration::from_secs(600);
-/// How long a request waits for a tenancy refresh before it uses the cached value.
+/// How long a request waits for its token's partition and namespace to be refreshed before it uses the cached values.
 const TENANCY_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the tenancy of a request with an optional `partition` and `namespace`.
+/// Returns the partition and namespace that a request applies to, filling in an empty `partition` or `namespace`.
 ///
-/// Empty values default to the token's tenancy. The agent's tenancy is used instead if the token is in the default partition and namespace,
-/// or if the request names another partition.
+/// Missing values come from the token. They come from the agent instead if the token is in the default partition and namespace, or if the
+/// request names a partition other than the token's.
 pub fn request_tenancy(agent: &Tenancy, token: &Tenancy, partition: &str, namespace: &str) -> Tenancy {
     let inherits =
         !token.is_default() && (partition.is_empty() || partition.eq_ignore_ascii_case(token.partition()));
@@ -80,8 +80,8 @@ impl Service {
             }
             match self.resolve(token, Consistency::Stale).await {
                 found @ (Ok(_) | Err(RequestError::PermissionDenied(_))) => found,
-                // The servers are up, so do not apply the down policy.
-                // Otherwise a client could gain its permissions by flooding the servers.
+                // The servers are up, so do not apply the ACL down policy. Otherwise a client could flood the servers to gain the
+                // permissions that this policy grants.
                 Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
                     let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
                     cached.map(|(caller, _)| caller).ok_or(error)
@@ -121,7 +121,7 @@ impl Service {
         }
     }
 
-    /// Returns a token's tenancy if it is known locally. Otherwise use [`Self::token_tenancy`].
+    /// Returns the partition and namespace of a token if they are known locally. On `None`, call [`Self::token_tenancy`] instead.
     pub fn token_tenancy_now(&self, token: &SecretToken) -> Option<Tenancy> {
         if token.is_empty() || !self.access.config().enabled {
             return Some(Tenancy::default());
@@ -131,7 +131,8 @@ impl Service {
         }
         let mut learned = self.learned.0.lock();
         let CachedToken { caller, tenancy_checked, .. } = learned.get(token.expose())?;
-        // Recheck a non-default tenancy at the ACL cache TTL. That is affordable, because such tokens are rarer.
+        // A token outside the default partition and namespace is rechecked sooner, at the ACL cache TTL. Such tokens are rarer, so this
+        // costs little.
         let ttl = if caller.tenancy.is_default() { TENANCY_TTL } else { self.access.config().ttl };
         (tenancy_checked.elapsed() < ttl).then(|| caller.tenancy.clone())
     }
@@ -164,7 +165,7 @@ impl Service {
             None => self.resolve(token, Consistency::Stale).await,
         };
         if is_unknown(&found) {
-            // Retry with default consistency: a lagging follower may lack a new token that the request itself would find.
+            // Retry with default consistency, because a lagging follower may not have a newly created token yet.
             found = self.resolve(token, Consistency::Default).await;
         }
         if is_unknown(&found) {

@@ -137,7 +137,8 @@ async fn a_snapshot_is_saved_and_restored_beside_other_requests() {
         // The exact number of Raft proposals shows that no snapshot chunk was sent twice.
         assert_eq!(world.dc1(0).consensus.proposed.lock().len(), 10 + chunks.unwrap() + 1);
 
-        // The paused clock does not advance while a blocking thread waits to send a chunk, so the archive must fit in the channel.
+        // Use a snapshot small enough to fit in the channel. Tokio's paused clock does not advance while a blocking thread waits to send a
+        // chunk.
         let world = world_with(1).await;
         let agent = agent_behind(&world, path, MBIT / 16);
         let save = async {

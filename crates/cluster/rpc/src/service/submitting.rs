@@ -41,8 +41,8 @@ impl From<Write> for Envelope {
 }
 
 impl Service {
-    /// Whether a write must wait for this server to finish starting. Clients take an acknowledged write as a sign of readiness. The
-    /// server's own writes do not wait, because they perform the initialization.
+    /// Whether a write must wait for this server to finish starting, because clients take an acknowledged write as a sign of readiness. The
+    /// server's own writes are exempt, because they perform the initialization.
     fn is_starting(&self, server: &ServerSide, token: &SecretToken) -> bool {
         !server.readiness.is_ready() && token != self.access.own_token()
     }

@@ -17,7 +17,8 @@ use types::{
 
 /// The format that replication of partitions and namespaces needs.
 const FORMAT: u8 = 3;
-/// How long a write waits for its partition or namespace to replicate back from the primary, so the client can use it at once.
+/// How long the write of a partition or namespace waits to be replicated back from the primary datacenter, so that the client can use it at
+/// once.
 const REPLICATION_WAIT: Duration = Duration::from_secs(3);
 
 /// Returns the partition and namespace that a command writes. The namespace is empty if it writes the partition itself.
@@ -85,7 +86,7 @@ impl Service {
         let primary = match self.primary_tenancies().await {
             Ok(rows) => Some(rows),
             Err(RequestError::Malformed(_)) => return Ok(None),
-            // The primary denies the read while this datacenter has no replication token.
+            // The primary denies this read if this datacenter has no replication token yet. Treat its partitions and namespaces as unknown.
             Err(RequestError::PermissionDenied(_)) => None,
             Err(error) => return Err(error),
         };

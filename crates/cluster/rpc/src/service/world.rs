@@ -163,7 +163,7 @@ pub(super) struct Mock {
 }
 
 impl Mock {
-    /// Simulates a membership change entry in the Raft log. The test must not submit a command afterwards.
+    /// Simulates a Raft log entry that changes the membership. The test must not submit a command afterwards.
     pub fn change_membership(&self) {
         *self.log.trailing.lock() += 1;
     }

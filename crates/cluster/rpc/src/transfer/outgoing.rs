@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 /// After this long without a fragment in flight, the flow control window is considered stale.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Bytes to deliver per queued message between two rounds of progress reports. This limits the reports to a quarter of the bandwidth.
+/// After a round of progress reports, this many bytes per queued message must be delivered before the next round. This limits the reports
+/// to a quarter of the bandwidth.
 const BYTES_PER_REPORT: usize = 4 * HEADER;
 
 struct Message {

@@ -64,7 +64,8 @@ fn a_stream_of_short_messages_does_not_starve_a_long_one() {
 #[test]
 fn the_sender_keeps_within_the_receivers_limit() {
     let (mut pair, large) = (Pair::default(), Bytes::from(vec![0; PARTIAL_BYTES_MAX / 2 + 1]));
-    // Use descending IDs: without the size limit, the second message would start at once because its ID is the lowest.
+    // Queue the messages with descending IDs. The lowest ID has priority, so only the size limit can keep the second message from starting
+    // at once.
     for id in [2, 1] {
         pair.outgoing.push(Kind::Response, id, large.clone());
         (0..4).for_each(|_| assert!(pair.step(Instant::now())));

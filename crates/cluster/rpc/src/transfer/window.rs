@@ -10,8 +10,8 @@ const MIN: usize = 8 << 10;
 const INITIAL: usize = 16 << 10;
 /// Maximum window after an idle period, during which the link's capacity may have changed.
 const AFTER_PAUSE: usize = 64 << 10;
-/// The assumed peak bandwidth, in bytes per second. The window is capped at this rate times the base RTT, clamped to [`CEILING`]. A larger
-/// window would only lengthen the queue if the link suddenly slows down.
+/// The assumed peak bandwidth, in bytes per second. The send window is limited to this rate times the base RTT, within the bounds of
+/// [`CEILING`]. A larger window would only lengthen the queue if the link suddenly slowed down.
 const FULL_RATE: f64 = 125e6;
 const CEILING: (usize, usize) = (512 << 10, 4 << 20);
 const FRAGMENT_BYTES: (usize, usize) = (4 << 10, 64 << 10);
@@ -55,8 +55,8 @@ impl Window {
     }
 
     pub(super) fn update(&mut self, sample: &Sample) {
-        // At the minimum window, take the measured RTT as the new base. Any remaining delay comes from other traffic or a longer route, and
-        // backing off further would starve this connection.
+        // If the window is already at its minimum, reset the base RTT to the measured RTT. Any remaining delay comes from other traffic or
+        // a longer route, and backing off further would starve this connection.
         self.base_rtt = if sample.window == MIN { sample.rtt } else { self.base_rtt.min(sample.rtt) };
         // Allow half an RTT of queueing delay, because doubling the window causes that much even before the link is saturated.
         let allowed = self.base_rtt + DELAY_TARGET.max(self.base_rtt / 2);

@@ -190,8 +190,8 @@ fn send_now(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result<usize
     })
 }
 
-/// Whether `error` means that `recvmmsg` or `sendmmsg` is forbidden, as by some seccomp profiles. The caller then makes one call per
-/// datagram. A firewall that drops a response also causes `EPERM`, in which case that call fails too.
+/// Whether `error` means that `recvmmsg` or `sendmmsg` is forbidden, as by some seccomp profiles. The caller then falls back to one system
+/// call per datagram. A firewall that drops a response also causes `EPERM`, and then the fallback fails too.
 fn is_refused(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM))
 }

@@ -187,7 +187,8 @@ fn policy(n: u8, rules: &str, create: bool) -> Command {
     Command::Acl(Box::new(AclCommand::PolicySet { policy: Box::new(policy), create }))
 }
 
-/// Runs a blocking key list while the primary applies `change` after one second. Returns the key count and the elapsed seconds.
+/// Runs a blocking KV list query, and submits `change` to the primary datacenter a second later. Returns the number of keys listed and the
+/// elapsed seconds.
 async fn keys_after(
     world: &World,
     reader: &crate::Service,

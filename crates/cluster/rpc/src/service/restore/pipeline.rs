@@ -11,7 +11,8 @@ use types::RequestError;
 
 /// Maximum number of chunks in flight. It bounds how many chunks an unrelated write may have to wait behind.
 const IN_FLIGHT_MAX: usize = 8;
-/// The target time to commit all chunks in flight. Fewer are sent at once if they would take longer, so that none times out on a slow link.
+/// The target time to commit all chunks in flight. If they would take longer, fewer are sent at once, so that no chunk times out on a slow
+/// link.
 const LATENCY_TARGET: Duration = Duration::from_secs(5);
 
 /// Calls `send` with each chunk and its number until all are accepted, and returns their count.
@@ -20,7 +21,7 @@ pub(super) async fn submit<F: Future<Output = Result<(), RequestError>>>(
     send: impl Fn(u32, Bytes) -> F,
 ) -> Result<u32, RequestError> {
     let mut chunks = pin!(chunks.fuse());
-    // Both queues start at chunk number `accepted`.
+    // The first element of each queue is chunk number `accepted`.
     let (mut unacknowledged, mut in_flight) = (VecDeque::<Bytes>::new(), FuturesOrdered::new());
     let (mut accepted, mut window) = (0u32, IN_FLIGHT_MAX);
     // Send the first chunk alone, because applying it discards all chunks staged so far.

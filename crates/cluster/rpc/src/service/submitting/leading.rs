@@ -17,8 +17,8 @@ impl Service {
         deadline: Instant,
     ) -> Result<(u64, CommandResponse), RequestError> {
         if self.access.config().enabled && !server.consensus.has_taken_over() {
-            // A new leader cannot check tokens until it has caught up.
-            // Waiting is faster than a retry. If the wait fails, `permitted` reports it.
+            // Wait for this new leader to catch up, because it cannot check tokens before then and a retry would be slower. If the wait
+            // fails, `permitted` below returns the error.
             let _ = Box::pin(self.reach_read_point(server, deadline)).await;
         }
         if self.needs_primary(server, &write.token) {

@@ -1,4 +1,4 @@
-//! Defines every rewrite that a command undergoes on its way to the Raft log, in the order in which they apply.
+//! The rewrites that a command undergoes on its way to the Raft log, in the order in which they are applied.
 //!
 //! | Stage | Rewrite | Reason |
 //! |---|---|---|
@@ -25,7 +25,7 @@ use types::{
     kv_replica::ReplicaOp,
 };
 
-/// The format version needed by the config entry commands that [`Command::renewed`] produces from their format 1 equivalents.
+/// The format version that a config entry command needs after [`Command::renewed`] has converted it from its format 1 form.
 const RENEWED_FORMAT: u8 = 2;
 
 /// What the leader proposes for one write.
@@ -57,7 +57,7 @@ impl Service {
     }
 }
 
-/// Applies the rewrites that run on every server that handles the write.
+/// Rewrites `command` before its datacenter is chosen. Every server that handles the write runs this step.
 pub(super) async fn before_routing(
     service: &Service,
     server: &ServerSide,
@@ -72,8 +72,8 @@ pub(super) async fn before_routing(
     Ok(())
 }
 
-/// Translates the `ModifyIndex` in a check-and-set of an API gateway or route into the entry's stored index. A follower does this before
-/// forwarding, because an older leader would not.
+/// In a check-and-set of an API gateway or route, replaces the derived `ModifyIndex` that the client read with the entry's stored index. A
+/// follower does this before forwarding the write, because an older leader would not.
 pub(super) fn before_forwarding(server: &ServerSide, command: &mut Command) {
     server.hub.load().use_stored_cas(command);
 }
@@ -137,8 +137,8 @@ pub(super) async fn for_log(
         command = Command::Stamped { stamp, command: Box::new(command) };
     }
 
-    // Enable terminating gateway virtual IPs only if all servers also support the client's write,
-    // because a rejected write must change nothing.
+    // Before a terminating gateway is written, enable virtual IPs for such gateways. Skip this if some server does not support either
+    // command, because a rejected write must change nothing.
     let enables_vips = command.writes_terminating_gateway()
         && is_understood(Command::EnableGatewayVips.format().max(command.format()));
     let prerequisite = enables_vips.then(|| Box::new(Command::EnableGatewayVips));
