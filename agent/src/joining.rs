@@ -175,8 +175,8 @@ impl Joiner {
         loop {
             let lost = move || {
                 let mut members = wan.members().to_vec();
-                // If a join was refused, treat the primary as lost and keep rejoining it. It refuses a rebuilt datacenter until the old
-                // servers are marked dead.
+                // After a refused WAN join, treat the primary datacenter as unreachable, so that the join is retried. The primary refuses a
+                // rebuilt datacenter until that datacenter's old servers are marked dead.
                 if wan.counters().clusters_refused > refusals {
                     members.retain(|member| !member.tag("dc").eq_ignore_ascii_case(&node.primary_datacenter));
                 }
@@ -235,7 +235,7 @@ impl Joiner {
         if joined > 0 { Ok(joined) } else { Err(JoinError { failures }) }
     }
 
-    /// Joins, and retries while `lookups` reports running lookups.
+    /// Joins the gossip pool through `addresses`. A failed join is retried for as long as `lookups` counts running address lookups.
     async fn join_during(
         &self,
         lookups: &watch::Sender<usize>,

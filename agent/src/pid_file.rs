@@ -13,7 +13,7 @@ pub(crate) struct PidFile {
     failure: Option<io::Error>,
 }
 
-/// Writes in place, because the agent may be allowed to write the file but not its directory.
+/// Writes the PID file in place, without a rename, because the agent may lack write access to the file's directory.
 fn write(path: &Path) -> io::Result<()> {
     std::fs::write(path, std::process::id().to_string())
 }

@@ -43,7 +43,7 @@ pub(crate) async fn start(
 
 /// Tracks the servers' storage formats and addresses, and stops this server if another one has the same identity.
 ///
-/// The returned channel holds whether any server's default intention policy is deny.
+/// The returned channel reports whether any server denies intentions by default.
 pub(crate) fn follow_servers(
     base: &Arc<Base>,
     settings: &Settings,

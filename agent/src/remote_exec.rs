@@ -220,8 +220,8 @@ async fn store_output(results: &ResultWriter<'_>, output: &mut Output, program: 
         let ended = tokio::time::timeout(FLUSH_INTERVAL, full).await.unwrap_or(false);
         let exited = !matches!(program.try_wait(), Ok(None));
         if exited {
-            // Read the remaining output with a timeout, because a background process may keep the pipe open.
-            // The timeout excludes the KV writes below.
+            // Read the remaining output with a timeout, because a background process may keep the pipe open. The KV writes come afterwards,
+            // so that they do not count against this timeout.
             let _ = tokio::time::timeout(
                 DRAIN_TIMEOUT,
                 (&mut *output).take(PIPE_BYTES_MAX).read_to_end(&mut part),

@@ -37,7 +37,8 @@ pub(crate) fn federate(
     Ok(Some((dialer, Inbound::new())))
 }
 
-/// Validates the settings for federation through mesh gateways. Returns the fixed `primary_gateways`, or `None` if it is disabled.
+/// Validates the settings for federation through mesh gateways, and returns the fixed addresses in `primary_gateways`. Returns `None` if
+/// such federation is disabled.
 pub(crate) fn configured_gateways(config: &RuntimeConfig) -> Result<Option<Vec<Endpoint>>, StartError> {
     if !config.server || !config.connect.mesh_gateway_wan_federation {
         return Ok(None);

@@ -22,7 +22,7 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Creates an empty set. `client` calls the HTTP handlers.
+    /// Creates an empty set of watches. `client` sends the requests of watches that have an HTTP handler.
     pub fn new(api: Loopback, client: Client, tasks: Tasks) -> Self {
         Self { running: Mutex::default(), api, client, tasks }
     }

@@ -111,7 +111,7 @@ fn a_deliberate_bug_is_caught() {
     use faults::Fault;
     let fault = Fault::of(&std::env::var("PRAETOR_FAULT").expect("PRAETOR_FAULT")).expect("a known fault");
     faults::arm(fault);
-    // Skip seeds that never run the faulty code.
+    // Skip seeds whose scenario cannot trigger the injected bug.
     let can_trigger = |shape: Shape| match fault {
         Fault::SnapshotErrorIsFatal => shape.has(Kind::FullDisks) || shape.has(Kind::NoDescriptors),
         Fault::FixedRaftTimeouts => shape.has(Kind::SlowDisks) && shape.servers > 1,

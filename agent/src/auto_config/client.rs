@@ -57,7 +57,7 @@ impl Loader {
     }
 }
 
-/// A client agent that has obtained its settings.
+/// The `auto_config` state of a client agent that has received its settings.
 pub(crate) struct Client {
     pub(super) saved: Saved,
     pub(super) file: PathBuf,
@@ -159,8 +159,8 @@ pub(crate) async fn prepare(
     }
 }
 
-/// Whether this agent has run before without settings from `auto_config`. Earlier releases ignored that block, so such an agent must still
-/// start if it gets no settings.
+/// Whether this agent has run before without settings from `auto_config`. Earlier releases ignored the `auto_config` block, so such an
+/// agent must still start if it gets no settings.
 fn ran_without(local: &RuntimeConfig, data: &DataDir) -> bool {
     let exists = |name| data.path(name).exists();
     let self_sufficient = !local.join.lan.is_empty() || local.tls.internal_rpc.cert_file.is_some();

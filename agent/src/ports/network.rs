@@ -28,7 +28,8 @@ impl Agent {
         let request =
             DeskRequest::FireInPartition { partition: Str::new(partition.partition()), event: event.clone() };
         let answer = self.service.desk(datacenter, token, request).await;
-        // A server of an earlier release cannot decode the request. Fall back to the default gossip pool, the only one that it knows.
+        // A server of an earlier release cannot decode this request. Fire the event in the default gossip pool instead, the only pool that
+        // it has.
         if matches!(answer, Err(RequestError::Malformed(_))) {
             return in_default_pool().await;
         }

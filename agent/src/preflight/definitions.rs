@@ -31,7 +31,7 @@ pub(crate) fn explain(config: &RuntimeConfig, error: &LocalError) -> String {
     located(format!("{error}{hint}"), block.and_then(|block| block.start()))
 }
 
-/// Explains why an `os_service` check was rejected. The registry uses Consul's error text, which gives no reason.
+/// Explains why an `os_service` check was rejected. The original error uses Consul's text, which gives no reason.
 fn os_service_hint(service: Option<&ServiceDefinition>, check: Option<&CheckDefinition>) -> Option<String> {
     let of_sidecar = service.iter().flat_map(|service| &service.sidecar).flat_map(|sidecar| &sidecar.checks);
     service

@@ -54,8 +54,8 @@ fn paths(block: &Settings) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Rejects settings in a block, and in its nested services and upstreams, that `os` does not support.
-/// `os_service` is checked at registration.
+/// Rejects settings that `os` does not support in a configuration block, including its nested services and upstreams. `os_service` is
+/// checked later, at registration.
 fn definitions(block: &Settings, os: Os) -> Result<(), StartError> {
     for (key, only, feature) in [
         ("proxy.mode", Some("transparent"), Feature::TransparentProxy),

@@ -66,7 +66,8 @@ async fn script(mut command: Command, index: &str, json: &str) -> Result<(), Str
     let drain = async {
         let _ = (&mut output).take(OUTPUT_BYTES as u64).read_to_end(&mut kept).await;
         let _ = tokio::io::copy(&mut output, &mut tokio::io::sink()).await;
-        // Never complete this future: the caller waits for the handler to exit instead, since its children may keep the pipe open.
+        // Stay pending after EOF, so that only the handler's exit ends the `select!`. EOF is no substitute, because the handler's children
+        // may keep the pipe open.
         std::future::pending::<()>().await;
     };
     let status = tokio::select! {

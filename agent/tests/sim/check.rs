@@ -217,7 +217,7 @@ impl Journal {
     /// Checks that reads and writes are linearizable in log order, and that no acknowledged write is lost.
     pub fn verify(&self, store: &Store, has_restores: bool) {
         let mut events = self.0.lock().events.clone();
-        // A restore shifts the indexes of stored rows, so take each write's index from its row instead of its acknowledgement.
+        // A snapshot restore shifts the indexes of stored rows. Take each write's index from its stored row, not from the write's response.
         for event in events.iter_mut().filter(|_| has_restores) {
             if let Done::Write { name, index: Some(index) } = &mut event.done {
                 *index = get(store, name).map_or(*index, |(create, ..)| create.max(*index));

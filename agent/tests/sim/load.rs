@@ -105,7 +105,7 @@ pub struct Application {
     has_rotated: bool,
     last_large: Instant,
     replicas: [changes::Replica; 2],
-    /// The versions of the register that this application has read.
+    /// The versions of the shared register key that this simulated client has read.
     versions: Vec<Arc<KvEntry>>,
 }
 
@@ -435,8 +435,8 @@ impl Application {
         }
     }
 
-    /// Checks that the most recently issued leaf certificate verifies against this agent's CA roots.
-    /// Application 0 also rotates the CA once.
+    /// Checks that the most recently issued leaf certificate verifies against this agent's CA roots. The first simulated client also
+    /// rotates the CA, once per run.
     async fn use_certificates(&mut self, agent: &Agent) {
         let (token, journal) = (self.world.token(), &self.world.journal);
         if self.number == 0 && !self.has_rotated && self.world.since.elapsed().as_secs() > 10 {

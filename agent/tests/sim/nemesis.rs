@@ -357,11 +357,12 @@ impl Nemesis {
     async fn new_servers(&mut self) {
         let (world, turns) = (self.world.clone(), self.turns.clone());
         let expect = *[0, 1, 2, 2, 3, 3].choose(&mut self.rng).expect("values");
-        // With `bootstrap_expect = 1`, a server bootstraps unless it can reach the existing cluster, so exclude other faults.
+        // Run no other fault alongside `bootstrap_expect = 1`, because such a server bootstraps a new cluster if it cannot reach the
+        // existing one.
         let _exclusive = if expect == 1 { Some(turns.faults.write().await) } else { None };
         let _shared = if expect == 1 { None } else { Some(turns.faults.read().await) };
         let Ok(_topology) = turns.topology.try_lock() else { return };
-        // A leader in `bootstrap` mode does not add another server in that mode.
+        // A leader started with `bootstrap` refuses to add another server started with `bootstrap`, so avoid that combination.
         let has_bootstrap = world.shape.servers == 1;
         if !healing::all_vote(&world, PRIMARY)
             || (expect == 1 && has_bootstrap)

@@ -105,7 +105,7 @@ pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
     heal(world).await;
 }
 
-/// Stops all servers and restarts one first, with an empty disk. A stale read must return the earlier data or an error.
+/// Crashes all servers, then restarts one with an empty disk before the others. A stale read must return the earlier data or an error.
 pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
     if write(world, &agents(world)[0], "kept").await.is_none() {
         return;

@@ -160,7 +160,7 @@ impl World {
             self.servers(datacenter).into_iter().take(count).map(|at| self.ip(at).to_string()).collect()
         };
         let founders = if datacenter == PRIMARY { self.shape.servers } else { self.shape.secondary_servers };
-        // If the datacenter started with one server, give it every server's address, so that it can rejoin after leaving.
+        // The first server of a single-server datacenter gets the addresses of servers added later, so that it can rejoin after leaving.
         let listed = if founders == 1 && at == 0 { usize::MAX } else { founders };
         let (lan, wan) = (addresses(datacenter, listed), addresses(PRIMARY, self.shape.servers));
         let (address_index, settings, files, clock) = self.host(at, |host| {
@@ -231,7 +231,8 @@ impl World {
         })
     }
 
-    /// Checks a server that exited on its own. That is allowed only if a quorum recovery excluded it, because no simulated fault is fatal.
+    /// Handles a server that exited on its own. This fails the run unless a quorum recovery excluded the server, because no simulated fault
+    /// should be fatal.
     fn exited(&self, at: usize) {
         if self.host(at, |host| host.is_left_out) {
             self.journal.mark(Mark::LeftOutServerExited);

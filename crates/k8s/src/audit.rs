@@ -221,7 +221,7 @@ mod tests {
         let refusal =
             |uid: &str| (uid.into(), Notice::failure(&PodRef { uid: uid.into(), ..PodRef::default() }, ""));
         let refused = Refused::new(Some(Arc::new([refusal("9999"), refusal("deleted")].into())));
-        // Querying all sidecars would take 80 s.
+        // Waiting for every sidecar's timeout would take 80 s, so finishing within 60 s shows that the audit's own limit applies.
         let audit =
             timeout(Duration::from_secs(60), pass(&context, &refused, Duration::from_millis(100))).await;
         let audit = audit.unwrap().unwrap();

@@ -36,8 +36,8 @@ pub(crate) async fn is_applied() -> Result<bool> {
     Ok(redirect::is_applied(&run("iptables-save", &["-t", "nat"], "").await?))
 }
 
-/// Describes a missing redirection rule, if any. `had_rules` says whether the pod is known to have had rules. If not, a pod with no rules
-/// at all passes, because it is outside the mesh or its init container is still waiting.
+/// Describes a missing redirection rule, if any. Unless `had_rules` is set, a pod with no rules at all is considered intact, because it may
+/// be outside the mesh or its init container may still be waiting.
 pub(crate) async fn damage(had_rules: bool) -> Result<Option<String>> {
     let ipv4 = run("iptables-save", &["-t", "nat"], "").await?;
     if !had_rules && !redirect::has_chains(&ipv4) {

@@ -1,7 +1,7 @@
 //! The custom resource controller: reconciles config entries and external services with their custom resources.
 //!
-//! Watches fill a [`Cache`] and enqueue scopes. A scope is one Consul namespace's config entries, or all external services.
-//! One worker reconciles a whole scope at a time, which handles missed events, changes made in Consul and restarts alike.
+//! Watches fill a [`Cache`] and enqueue scopes. A scope is one Consul namespace's config entries, or all external services. One worker
+//! reconciles a whole scope at a time, so missed events, changes made in Consul and restarts need no special handling.
 
 mod cache;
 mod entries;
@@ -103,8 +103,8 @@ async fn primary(context: &Context, configured: &str) -> Result<Option<String>> 
         return Ok(Some(configured.to_owned()));
     }
     if let Some(login) = &context.install.login {
-        // The controller logs in to the primary datacenter. If the login names no datacenter, the token is valid only locally, so treat the
-        // local datacenter as the primary.
+        // The controller always logs in to the primary datacenter, so its login settings name the primary. If they name none, its token is
+        // valid only locally, so treat the local datacenter as the primary.
         return Ok(login.datacenter.clone());
     }
     let answer = context.consul.call(http::Method::GET, "/v1/agent/self", &[], None, TIMEOUT).await?;

@@ -156,7 +156,8 @@ async fn drain(pod: &Pod, proxy: &Proxy, monitor: &Monitor, stop: Stop) {
     let (mut drain, started) = (Drain::new(lifecycle), Instant::now());
     let grace = drain.grace;
     tracing::info!("shutting down; waiting up to {} s for open connections", grace.as_secs());
-    // Wait for the application only after a signal. If it called the shutdown hook, it has finished and may be waiting for the sidecar.
+    // Wait for the application to exit only if a signal stopped the sidecar. An application that called the shutdown hook has finished its
+    // work, and may itself be waiting for the sidecar.
     let application = proxy.application_port().filter(|_| stop == Stop::Signal && !lifecycle.native);
     let idle = async {
         if lifecycle.drain_listeners

@@ -16,7 +16,7 @@ pub struct Replica {
     rows: QueryResult,
 }
 
-/// Returns one replica of the short-TTL keys and one of a service.
+/// Returns two empty replicas of query results: one for the KV keys with a short TTL, and one for the healthy instances of a service.
 pub fn replicas(application: usize) -> [Replica; 2] {
     let keys = Query::KvList { tenancy: Tenancy::default(), prefix: "short/".into() };
     let instances = Query::ServiceHealth {

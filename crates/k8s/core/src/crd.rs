@@ -4,7 +4,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-/// The state of a CRD. To classify an object's deletion, read the CRD after observing the deletion.
+/// The state of a CRD. To tell whether an object was deleted together with its CRD, read this state after observing the deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Crd {
     /// The CRD was not read, or the read failed.
@@ -36,9 +36,10 @@ impl Crd {
         matches!(self, Self::Installed { .. })
     }
 
-    /// Whether this CRD outlived a deleted object that was created at `object_created`. `None` if the CRD's state is unknown.
+    /// Whether this CRD still existed after one of its objects was deleted. `object_created` is the object's creation time. `None` if the
+    /// CRD's state is unknown.
     ///
-    /// False means that the object was deleted together with its CRD: the CRD is either gone, or was recreated after `object_created`.
+    /// False means that the object was deleted together with its CRD: the CRD is either gone, or newer than the object.
     pub fn outlived(&self, object_created: &str) -> Option<bool> {
         match self {
             Self::Unknown => None,

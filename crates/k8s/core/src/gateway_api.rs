@@ -79,7 +79,8 @@ pub struct Plan {
     /// Mesh backends that the plan assumed to have instances, each with the address of a ready endpoint. The caller looks them up in the
     /// catalog, adds the results to the snapshot and plans again.
     pub unread_instances: BTreeSet<(MeshName, IpAddr)>,
-    /// The endpoints that the plan depends on. If there are any, the plan is valid only for a snapshot that includes `endpoints`.
+    /// The Service endpoints that this plan depends on. If there are any, the plan is valid only if the snapshot's `endpoints` field was
+    /// set.
     pub watched_endpoints: WatchedEndpoints,
 }
 

@@ -62,7 +62,7 @@ struct Report {
     components: Vec<Component>,
     /// Active pods with a proxy.
     mesh_pods: Count,
-    /// `None` when diagnosing a single pod.
+    /// The count of custom resources. `None` when diagnosing a single pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     resources: Option<Count>,
     findings: Vec<Finding>,

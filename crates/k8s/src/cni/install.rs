@@ -148,7 +148,7 @@ impl Installer {
 struct Network {
     text: Vec<u8>,
     chain: Chain,
-    /// The drop-in plugin directory, or `None` if the file lists the plugins.
+    /// The network's drop-in plugin directory. `None` if the configuration file lists the plugins itself.
     directory: Option<PathBuf>,
     /// The binary names of the other CNI plugins in this network configuration.
     others: Vec<String>,
@@ -240,7 +240,8 @@ fn rewrite(path: &Path, before: &[u8], after: &str) -> Result<()> {
     })
 }
 
-/// Writes `path` atomically, with the owner and mode of `configuration`, if `precondition` still holds.
+/// Atomically writes `text` to `path`, with the owner and mode of the file `configuration`. It checks `precondition` just before the
+/// rename.
 fn publish(
     configuration: &Path,
     path: &Path,

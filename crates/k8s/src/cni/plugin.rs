@@ -16,7 +16,7 @@ use std::{
 };
 use tokio::time::timeout;
 
-/// The maximum time that a stuck agent can delay a pod.
+/// The longest that an unresponsive CNI node agent can delay a pod's startup.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether this process was started under the plugin's name.
@@ -88,7 +88,8 @@ pub(crate) struct Probe {
     plugin: PathBuf,
 }
 
-/// Test-runs the plugin's `VERSION` operation in place of this process. A chroot makes it use the node's shared libraries.
+/// Tests that the plugin runs on the node, by replacing this process with its `VERSION` operation. It runs in a chroot, so that it uses the
+/// node's shared libraries.
 pub(crate) fn probe(args: &Probe) -> Result<()> {
     rustix::process::chroot(&args.root).with_context(|| format!("entering {}", args.root.display()))?;
     Err(Command::new(&args.plugin).env_clear().env("CNI_COMMAND", "VERSION").exec().into())

@@ -1,7 +1,7 @@
 //! Caches summaries of all EndpointSlices and all non-terminated pods.
 //!
-//! This watches all pods, although the registration controller already watches the mesh pods. With separate watches for mesh and non-mesh
-//! pods, a relabelled pod would briefly be in neither cache, and its address would count as outside the mesh.
+//! This watches all pods, instead of reusing the registration controller's watch for the mesh pods. With separate watches for mesh and
+//! non-mesh pods, a relabelled pod would briefly be in neither cache, and its address would count as outside the mesh.
 
 use crate::watch_cache::{Backoff, Cache, Config, Update};
 use futures_util::{

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// How long lookup results are cached. A pod that joins the mesh is noticed sooner, through the pod watch.
 const LIFETIME: Duration = Duration::from_secs(30);
-/// The number of lookups in flight. One at a time, a thousand lookups against remote servers would take longer than [`LIFETIME`].
+/// The maximum number of concurrent lookups. Run sequentially, a thousand lookups on remote servers would outlast [`LIFETIME`].
 const CONCURRENT_QUERIES: usize = 16;
 /// The config entry kinds that are named after a mesh service.
 const NAMED: [&str; 5] =
@@ -94,7 +94,7 @@ impl MeshNames {
     }
 }
 
-/// The service names in config entries.
+/// The names of the mesh services that config entries define.
 struct Entries {
     configured: BTreeSet<MeshName>,
     /// Services whose requests may be routed to other services, and that therefore need no instances.
@@ -114,8 +114,8 @@ impl Entries {
                 {
                     forwarded.insert(entry.mesh_name(None));
                 }
-                // Skip routers that this controller built from Service routes.
-                // They result from this lookup, so counting them would be circular.
+                // Skip the `service-router` entries that this controller built from Gateway API routes. They were written because of this
+                // lookup, so counting them would be circular.
                 if kind == "service-router"
                     && entry.meta.as_ref().is_some_and(|meta| meta.contains_key(OWNER_META))
                 {

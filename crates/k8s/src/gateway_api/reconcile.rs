@@ -162,7 +162,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Checks whether unmanaged objects already use the names of objects that `changes` would create. Returns true if so.
+    /// Looks up each object that `changes` would create, and adds it to the snapshot if it already exists. The watches miss objects that
+    /// this controller does not manage. Returns whether any was found.
     async fn find_unwatched(&mut self, changes: &[Change]) -> Result<bool> {
         for change in changes {
             let Change::Create(key, _) = change else { continue };

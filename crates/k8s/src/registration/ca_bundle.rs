@@ -47,7 +47,8 @@ pub(super) async fn run(context: &Context, cluster: &Mutex<Cluster>) {
     }
 }
 
-/// Writes the ConfigMap in `namespaces`, and updates outdated copies elsewhere, which a future pod could mount.
+/// Writes the CA bundle ConfigMap in each of `namespaces`. Also updates outdated copies in other namespaces, because a future pod could
+/// mount them.
 async fn publish(context: &Context, pem: &str, mut namespaces: BTreeSet<Str>) -> Result<()> {
     let (name, owner) = (context.install.ca_bundle_name(), owner(context).await?);
     // If listing the ConfigMaps fails, the up-to-date ones are rewritten too, which is harmless.
@@ -115,8 +116,8 @@ mod tests {
     use serde_json::{Value, json};
     use std::sync::Arc;
 
-    /// Returns the namespaces written to when pods in `denied`, `new` and `same` mount the bundle. The fake API lists only
-    /// ConfigMaps.
+    /// Publishes the CA bundle for pods in the namespaces `denied`, `new` and `same`, and returns the namespaces that were written to.
+    /// `existing` is the fake API server's response to listing ConfigMaps.
     async fn written(existing: Option<Value>) -> Vec<String> {
         let writes = Arc::new(Mutex::new(Vec::new()));
         let seen = writes.clone();

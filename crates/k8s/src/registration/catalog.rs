@@ -29,7 +29,7 @@ use types::Str;
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of pods planned per step, which bounds memory use.
 const PODS_PER_STEP: usize = 128;
-/// How many consecutive reconciliations may read the catalog but fail to write it. After that, status 500 counts as a rejected write
+/// After this many consecutive reconciliations that could read the catalog but not write it, status 500 is treated as a rejected write
 /// instead of an outage.
 const FAILURES_MAX: u32 = 3;
 /// The maximum number of concurrent node reads, and of concurrent virtual IP assignments.
@@ -230,7 +230,7 @@ impl Writer<'_> {
     }
 
     async fn assign_virtual_ips(&mut self) -> Result<()> {
-        // Wait until the routers are listed, or the plan could withdraw a virtual IP that a router claims.
+        // Do nothing until the `service-router` entries have been listed, or a virtual IP that one of them claims could be withdrawn.
         let Some(routers) = self.state.routers.lock().clone() else { return Ok(()) };
         self.virtual_ips.set_routers(routers);
         let planned = self.virtual_ips.plan(&self.state.cluster.lock(), &self.ledger);

@@ -48,7 +48,7 @@ pub(super) async fn run(context: &Context, state: &State, checks_accounts: bool)
     );
 }
 
-/// An object's key in the [`Cluster`], and its summary from `read`.
+/// An object's key in the [`Cluster`], and the fields that the controller keeps from the object, if any.
 type Keyed<T> = (Str, Option<T>);
 
 /// Calls `set` for each change, also for objects that were deleted while the watch was interrupted.

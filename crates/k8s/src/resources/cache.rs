@@ -23,7 +23,7 @@ use types::names::DEFAULT;
 pub(super) enum Scope {
     /// The config entries of one Consul namespace.
     Entries(String),
-    /// The external services, and the ACL policies of their gateways.
+    /// The `Registration` resources of external services, and the ACL policies of the terminating gateways that link them.
     Registrations,
 }
 

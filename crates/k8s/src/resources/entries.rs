@@ -49,8 +49,8 @@ impl Controller<'_> {
         if kinds.is_empty() {
             return true;
         }
-        // Skip listing the entries if only invalid resources use the namespace, because its name may be the invalid part. Those resources
-        // only get a status update.
+        // Do not list the config entries of a Consul namespace that only invalid resources use, because the namespace name itself may be
+        // invalid. Those resources only get a status update.
         let is_listed = self.cache.has_namespace(namespace)
             || kinds.iter().flat_map(|(_, resources)| resources).any(|resource| resource.needs_listing());
         let shared = if is_listed { self.list(namespace, true).await } else { Ok(Vec::new()) };
@@ -190,10 +190,10 @@ impl Controller<'_> {
         applied(self.context.consul.put("/v1/config", query, entry).await?)
     }
 
-    /// Creates the namespace in this datacenter and in the primary, where config entries are written.
+    /// Creates the Consul namespace in this datacenter and in the primary, where config entries are written.
     ///
-    /// A secondary normally forwards the creation to the primary.
-    /// It does not while either datacenter has a server older than storage format 3.
+    /// A secondary normally forwards the creation to the primary. The second write covers the case in which it does not, because either
+    /// datacenter still has a server older than storage format 3.
     async fn ensure_namespace(&self, name: &str) -> Result<()> {
         let (consul, primary) = (&self.context.consul, self.in_primary());
         consul.ensure_namespace(name).await?;
@@ -207,7 +207,7 @@ impl Controller<'_> {
         Ok(())
     }
 
-    /// Best-effort follow-up work after a successful write.
+    /// Runs the best-effort steps that follow a config entry write, such as assigning a virtual IP.
     async fn after_write(&self, resource: &Resource, was_ours: bool) {
         tracing::info!("wrote the config entry of {resource}");
         if was_ours && resource.synced() {

@@ -157,8 +157,8 @@ impl Controller<'_> {
         let description =
             format!("External services of a terminating gateway of release {}", self.owner.release);
         let policies = consul.call(Method::GET, "/v1/acl/policies", &primary, None, TIMEOUT).await?;
-        // In some partitions the controller may not read ACL policies, so it cannot have created any to clean up. Tolerate that 403 unless
-        // a gateway may need a policy.
+        // In some partitions the controller is not allowed to read ACL policies. It then cannot have created any that need cleanup, so the
+        // 403 matters only if a gateway may need a policy.
         if policies.status == 403 && (gateways.is_empty() || registrations.is_empty()) {
             return Ok(true);
         }
@@ -208,7 +208,7 @@ impl Controller<'_> {
         Ok(complete)
     }
 
-    /// Writes the policy and adds it to the role, unless that is done already.
+    /// Creates or updates the ACL policy, and links it to `role`. Skips writes that would change nothing.
     async fn attach(&self, policy: &PolicyRequest<'_>, mut role: Role) -> Result<()> {
         let consul = &self.context.consul;
         let primary = self.in_primary();

@@ -112,7 +112,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Ensures that a token with the policy exists, using the Secret's value as its secret ID.
+    /// Ensures that an ACL token with `policy` exists. The token's secret ID is the value of the Kubernetes Secret key `at`.
     async fn token(&self, at: &SecretKey, policy: &str, local: bool) -> Result<()> {
         let secret = self.cluster.secrets.token(Some(at)).await?;
         let holder = self.cluster.consul(&self.plan.servers, DEFAULT, secret.clone())?;

@@ -144,8 +144,8 @@ impl Pod {
 
 /// Writes a file that every container can read, and returns its path.
 ///
-/// The init container and the sidecar run as different users, and the volume may have the sticky bit. An existing file with the same
-/// content is therefore reused. If an existing file cannot be replaced, the content is written under another name.
+/// The init container and the sidecar run as different users, so on a volume with the sticky bit they cannot replace each other's files. An
+/// existing file with the same content is therefore reused. If a different one cannot be replaced, the content gets another file name.
 pub(super) fn share(directory: &str, name: &str, content: &str) -> Result<String> {
     let path = format!("{directory}/{name}");
     if fs::read(&path).is_ok_and(|existing| existing == content.as_bytes()) {

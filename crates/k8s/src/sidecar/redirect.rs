@@ -42,8 +42,8 @@ impl Redirection {
         // The init container uses the sidecar's image, so it can detect which proxy will run.
         let is_built_in = child::is_built_in(pod.settings.mesh_proxy);
         let rules = Rules::new(self.0, &pod.settings, proxy, api_server, is_built_in)?;
-        // Save the description of the rules before installing them. If the init container reruns, it cannot rebuild that description,
-        // because the registration may have changed.
+        // Save the report of the rules before installing them. A rerun of the init container could not rebuild the report, because the
+        // proxy's registration may have changed by then.
         pod.record_redirection(&rules.report())?;
         let outcome = match pod.settings.cni {
             true => cni::client::install(&rules).await?,

@@ -74,7 +74,7 @@ impl Issued {
         self.verify(&self.bundle, names, now + RENEW_BEFORE).context("the certificate expires soon")
     }
 
-    /// Whether a replica should switch from `current` to this certificate. This certificate's bundle must already be published.
+    /// Whether a webhook replica should switch from `current` to this certificate. Publish this certificate's CA bundle before calling.
     pub(super) fn replaces(&self, current: &Self, names: &[String], now: u64) -> bool {
         let published = self.not_before().map_or(0, |time| time + BACKDATE);
         self != current

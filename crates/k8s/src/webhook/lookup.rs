@@ -22,7 +22,7 @@ const SERVICES_LIFETIME: Duration = Duration::from_secs(5);
 /// retries.
 const QUOTAS_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Caches list responses, which take longer to fetch than the rest of an admission.
+/// Caches the Kubernetes lists of Services and quotas, because fetching them takes longer than the rest of an admission.
 #[derive(Default)]
 pub(super) struct Cache {
     services: ArcSwapOption<Listing<Arc<Services>>>,
@@ -40,8 +40,8 @@ pub(super) struct Lookup<'a> {
     kube: &'a kube::Client,
     cache: &'a Cache,
     namespace: &'a str,
-    /// Whether a controller owns the pod.
-    /// Such pods may use cached lists, because they are created in bulk and no user reads their admission warnings.
+    /// Whether a workload controller owns the pod. Lookups for such pods may use cached Services and quotas, because the pods are created
+    /// in bulk and no user reads their admission warnings.
     is_owned: bool,
     started: Instant,
 }
@@ -162,9 +162,10 @@ mod tests {
             Some(json!({ "metadata": {}, "items": [{ "metadata": { "name": name } }] }))
         });
         let (cache, mut seen) = (Cache::default(), Vec::new());
-        // Start in the future, so that no read reaches its deadline.
+        // Put the lookups' start times in the future, so that no request to the API server times out.
         let start = Instant::now() + Duration::from_secs(600);
-        // The last two columns say which row's request should have fetched the Services and the quotas. An earlier row means a cache hit.
+        // Each case is one lookup. Its last two values are the indexes of the cases that should have fetched its Services and its quotas.
+        // The index of an earlier case means a cache hit.
         for (namespace, owners, seconds, services, quotas) in [
             ("a", 1, 0, 0, "0"),
             ("a", 1, 0, 0, "0"),

@@ -72,7 +72,7 @@ pub(super) async fn start(state: &Arc<State>, tasks: &Tasks) -> Result<SocketAdd
     Ok(address)
 }
 
-/// Binds the address in the environment variable, else `port` on all addresses.
+/// Listens on the address in the environment variable named `variable`. If it is unset, listens on `port` on all interfaces.
 async fn bind(variable: &str, port: u16) -> Result<TcpListener> {
     if let Ok(address) = std::env::var(variable) {
         return TcpListener::bind(&address).await.with_context(|| format!("{variable}={address}"));

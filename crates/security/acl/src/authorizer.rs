@@ -1,10 +1,11 @@
 //! Merges a token's rules and makes access decisions.
 //!
-//! A name matches an exact rule first, then the longest prefix rule. If neither exists, the search repeats in the rules for the next wider
-//! set of namespaces and partitions (a *zone*), and ends at the default policy. The order of policies is irrelevant ([`Level::merged`]).
+//! Rules are grouped into *zones*, by the partitions and namespaces that they apply to. Within a zone, an exact rule wins, then the longest
+//! prefix rule. If neither matches, the next wider zone is searched, and finally the default policy applies. The order of policies is
+//! irrelevant ([`Level::merged`]).
 //!
-//! Rules are case-sensitive, but service names in the catalog are not. So a rule that withholds `write` on a service also withholds it on
-//! names that differ only in case, unless an equally or more specific rule matches those.
+//! Rules are case-sensitive, but service names in the catalog are not. A rule that withholds `write` on a service therefore also covers
+//! names that differ only in case, unless an equally or more specific rule matches them.
 
 use crate::{
     permission::{Level, Permission, Resource},
@@ -62,8 +63,8 @@ pub struct Defaults {
 struct Table {
     single: BTreeMap<Resource, Level>,
     labelled: Labelled,
-    /// Lower-cased copies of the service and intention rules that grant less than `write`, where their names contain capitals. They stop a
-    /// token from bypassing such a rule by changing the case of a service name.
+    /// Lowercase copies of the service and intention rules that have capitals in their names and grant less than `write`. They stop a token
+    /// from bypassing such a rule by changing the case of a service name.
     folded: Option<Box<Labelled>>,
 }
 
@@ -178,7 +179,7 @@ impl Authorizer {
             }
         }
         let mut zones: Vec<_> = zones.into_iter().collect();
-        // Sort the most specific zones first.
+        // Sort the rule tables so that those with the most specific partition and namespace come first.
         let width = |label: &Label| (matches!(label, Label::Prefix(_)), Reverse(label.text().len()));
         zones.sort_by_key(|(zone, _)| (width(&zone.partition), width(&zone.namespace)));
         let imports = Mutex::default();
@@ -212,7 +213,7 @@ impl Authorizer {
         self.partition().is_some_and(|own| own != DEFAULT && own != tenancy.partition())
     }
 
-    /// Whether the partition boundary denies access regardless of the rules.
+    /// Whether access is denied whatever the rules say, because `tenancy` is outside the token's partition and the default is deny.
     pub(crate) fn is_barred(&self, resource: Resource, tenancy: &Tenancy) -> bool {
         self.is_outside(tenancy) && !self.default_for(resource)
     }
@@ -328,7 +329,7 @@ impl Authorizer {
                 && self.decisions(resource, level, tenancy, prefix).all(|allowed| allowed))
     }
 
-    /// Yields the access decisions for the names under `prefix`, one for each set of names that match the same rules.
+    /// Yields whether access is allowed for the names under `prefix`. Names that match the same rules share one yielded decision.
     fn decisions<'a>(
         &'a self,
         resource: Resource,
@@ -380,7 +381,7 @@ impl Authorizer {
     /// Whether `level` is granted on every name in every namespace of a partition, including future namespaces.
     pub(crate) fn allows_in_all_namespaces(&self, resource: Resource, level: Level, partition: &str) -> bool {
         let allows = |tenancy: &Tenancy| self.allows_prefix(resource, level, tenancy, "");
-        // Test the name `"\0"` as a stand-in for namespaces that do not exist yet, because only a rule for all namespaces matches it.
+        // The name `"\0"` stands for any namespace that does not exist yet. Only a rule for all namespaces matches it.
         allows(&Tenancy::new(partition, "\0")) && !self.anywhere(Some(partition), |tenancy| !allows(tenancy))
     }
 

@@ -20,7 +20,7 @@ pub enum DecidedBy {
     Prefix,
     /// A rule for an unlabelled resource, such as `operator`.
     Single,
-    /// The `operator` rule, as the fallback for a missing `mesh` or `peering` rule.
+    /// The `operator` rule decided, because no `mesh` or `peering` rule exists.
     Operator,
     /// The default policy, because no rule matches.
     Default,

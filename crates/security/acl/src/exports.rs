@@ -18,7 +18,8 @@ use types::{
 static TOPICS: [Topic; 2] =
     [Topic::EveryConfigKind(EntryKind::ExportedServices), Topic::EveryConfigKind(EntryKind::SamenessGroup)];
 
-/// Returns the topics that a blocking query must also watch because a new export could make more of its rows visible to the caller.
+/// Returns the extra change topics that a blocking query must watch. A new service export could make more of its rows visible to the
+/// caller.
 pub fn topics(caller: &Caller, query: &Query) -> &'static [Topic] {
     if importer(caller, query).is_some() { &TOPICS } else { &[] }
 }
@@ -77,7 +78,7 @@ pub(crate) fn reduce_for_chain(caller: &Caller, entries: &mut Vec<Arc<ConfigEntr
     *entries = entries.iter().map(reduced).collect();
 }
 
-/// Keeps only the exports to partitions in which the caller may run proxies. Sameness groups are looked up in `entries`.
+/// Keeps only the exports whose consumer is a partition in which the caller may run proxies. Sameness groups are looked up in `entries`.
 fn exports_to_proxies(
     caller: &Caller,
     owner: &Tenancy,
@@ -116,7 +117,7 @@ pub(crate) struct Exports<'a> {
 }
 
 impl<'a> Exports<'a> {
-    /// Returns `None` if exports cannot make more rows of this query visible.
+    /// Returns the exported services that the caller can see in this query; `None` if exports cannot make more of its rows visible.
     pub(crate) fn for_read(store: &'a Store, caller: &'a Caller, query: &Query) -> Option<Self> {
         importer(caller, query).map(|to| Self { store, caller, to })
     }

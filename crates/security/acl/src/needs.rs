@@ -36,7 +36,7 @@ pub enum Need {
     Rows,
     /// One permission. The error message names the missing permission.
     Named(Permission),
-    /// One permission. The error message is generic and does not name the permission.
+    /// The query needs one permission, which the denial message does not name.
     Silent(Permission),
     /// All of several permissions. The error message names the first missing permission.
     All(Vec<Permission>),
@@ -44,10 +44,10 @@ pub enum Need {
     Either(Permission, Permission),
     /// A permission on an unlabelled resource, held in at least one namespace. The error message names the permission.
     Anywhere(Permission),
-    /// The given permission, or else `service:write` on any service in the same partition, which every proxy has. The error message names
-    /// the given permission.
+    /// The query needs either this permission or `service:write` on any service in the same partition. Every proxy has the latter. A denial
+    /// names only this permission.
     OrProxy(Permission),
-    /// Read access to the services that this partition imports.
+    /// The query needs read access to the services that the given partition imports.
     Imports(Str),
     /// The permissions to run this partition's external checks: `node:write` on every node, and `service:read` on every service.
     Checker(Str),
@@ -121,7 +121,7 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
                 need(query, lists_keys)
             }
         }
-        // Only servers may use these wrappers around any other kind of query, because that would bypass the inner query's ACL filtering.
+        // Clients may wrap only the queries matched above. Wrapping any other query would bypass its ACL filtering, so only servers may.
         Query::Merged(_) | Query::AllNamespaces { .. } => Need::Server,
         // Clients run change queries only through `crate::changes`, which authorizes the underlying listing.
         Query::Changes(_) => Need::Server,
@@ -301,7 +301,8 @@ pub(crate) fn keep(
         {
             hide_intentions(caller, rows)
         }
-        // Do not filter intention matches. Access to a service covers all intentions that apply to it, including wildcards.
+        // Do not filter the result of an intention match query. A token that may read a service's intentions may also read the wildcard
+        // intentions that apply to it.
         QueryResult::ConfigEntries(rows)
             if !matches!(query, Query::AllConfigEntries | Query::Intentions { .. }) =>
         {
@@ -343,7 +344,7 @@ pub(crate) fn keep(
             let seen = |q: &Arc<PreparedQuery>| {
                 (by_id && q.name.is_empty() && !q.is_template()) || sees_query(caller, q)
             };
-            // Do not report the result as filtered by ACLs for hiding an unnamed prepared query, because almost no token may list those.
+            // A hidden unnamed prepared query does not mark the result as filtered by ACLs, because almost no token may list such queries.
             let dropped = rows.iter().any(|q| !seen(q) && (!q.name.is_empty() || q.is_template()));
             rows.retain(seen);
             if by_id && dropped {

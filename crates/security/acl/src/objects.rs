@@ -117,8 +117,8 @@ fn token(write: &mut TokenWrite, now_ms: u64) -> Result<(), RequestError> {
     write.ttl_ns = 0;
     let mut checked = token.grants.clone();
     if write.purpose == TokenPurpose::Login {
-        // Validate a copy with normalized node names,
-        // because `auto_config` issues tokens for real nodes, whose names may have capitals and dots.
+        // Validate a copy whose node names are lowercased and have no dots. `auto_config` issues tokens for real nodes, whose names would
+        // otherwise fail validation.
         for identity in &mut checked.nodes {
             identity.node = identity.node.to_ascii_lowercase().replace('.', "-").into();
         }

@@ -75,7 +75,8 @@ pub fn run(
     let exports = authorize(store, caller, query)?;
     match query {
         _ if lists_service_names(query) => Ok(services(store, query, node_meta, caller, &mut |_| true)),
-        // Authorize before running, because the error of a failed check operation reveals the key's index or session.
+        // Authorize a read-only transaction before running it, because the error of a failed check operation reveals the key's index or
+        // session.
         Query::Txn(read) if let Err(denials) = writes::txn(store, caller, &read.0) => {
             Ok((QueryResult::Txn(denials), 0, false))
         }
@@ -106,7 +107,7 @@ pub fn run(
     }
 }
 
-/// Authorizes a query as a whole, and returns the exports to use when filtering its rows.
+/// Authorizes a query as a whole. Returns the services that other partitions export to the caller, for use in filtering the query's rows.
 pub(crate) fn authorize<'a>(
     store: &'a Store,
     caller: &'a Caller,
@@ -122,7 +123,8 @@ pub(crate) fn authorize<'a>(
     Ok(exports)
 }
 
-/// Returns `index`, raised to the index of the last change to the exports that the result depends on.
+/// Returns the blocking query index of a result. It is `index`, or the index of the last change to a relevant service export if that is
+/// later.
 pub(crate) fn with_exports(store: &Store, caller: &Caller, query: &Query, index: u64) -> u64 {
     exports::topics(caller, query).iter().map(|topic| store.topic_index(topic)).fold(index, u64::max)
 }
@@ -213,8 +215,8 @@ pub(crate) fn sees_entry(caller: &Caller, entry: &ConfigEntry) -> bool {
     }
 }
 
-/// Whether this entry configures an API gateway that the caller may run. If so, the caller may read it without `mesh:read`, which would
-/// also reveal the private keys of inline certificates.
+/// Whether this entry configures an API gateway that the caller may run. Such a caller may read the entry without `mesh:read`. Gateways
+/// should not need that permission, because it also reveals the private keys of inline certificates.
 fn configures_own_gateway(caller: &Caller, entry: &ConfigEntry) -> bool {
     let parents = if let EntryBody::HttpRoute(route) = &entry.body {
         &route.parents
@@ -263,7 +265,7 @@ pub(crate) fn sees_query(caller: &Caller, query: &PreparedQuery) -> bool {
 
 pub(crate) fn sees_partition(caller: &Caller, name: &str) -> bool {
     let tenancy = Tenancy::new(name, "");
-    // Operators of the default partition manage all partitions, so they may read them too.
+    // Operators of the default partition manage all partitions, so they may read every partition.
     [&tenancy, &Tenancy::default()]
         .iter()
         .any(|of| caller.rights.allows(Resource::Operator, Level::Read, of, None))

@@ -18,8 +18,8 @@ use types::{
 
 const LOCAL: &PeerName = &PeerName(None);
 
-/// Sets `skip_node_update` on a registration that repeats a node's stored values, if the caller may not write that node. Otherwise the
-/// registration could still erase omitted fields or undo a concurrent update.
+/// Sets `skip_node_update` on a catalog registration if the caller may not write its node and it only repeats the node's stored values.
+/// Without the flag, it could still erase omitted fields or undo a concurrent update.
 pub fn preserve_nodes(store: &Store, caller: &Caller, command: &mut Command) {
     if let Command::Batch(commands) = command {
         commands.iter_mut().for_each(|command| preserve_nodes(store, caller, command));
@@ -59,8 +59,8 @@ fn write_imports(caller: &Caller, tenancy: &Tenancy, peer: &PeerName) -> Checked
     caller.require(&Permission { tenancy, ..Permission::of(Resource::Peering, Level::Write) })
 }
 
-/// Authorizes writing a node. If another node already has `id`, the write may rename or remove it, so that node is authorized too, and
-/// returned.
+/// Authorizes a write to a node. The write may rename or remove a stored node that has the same `id`, so it also needs permission for that
+/// node. Returns that node, if any.
 fn replace_node<'s>(
     store: &'s Store,
     caller: &Caller,
@@ -126,7 +126,7 @@ pub(crate) fn txn_service(store: &Store, caller: &Caller, node: &str, service: &
 }
 
 pub(crate) fn txn_check(store: &Store, caller: &Caller, verb: &RowVerb, check: &HealthCheck) -> Checked {
-    // When applied, a check deletion without an ID removes the whole node.
+    // Reject a check deletion without an ID, because applying it would remove the whole node.
     if deletes(verb) && check_id(check).is_empty() {
         return Err(RequestError::Refused(Str::new_static("Must provide check ID or name")));
     }

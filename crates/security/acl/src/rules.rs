@@ -61,14 +61,14 @@ impl Zone {
         let all = || Label::Prefix(Str::default());
         Self { partition: all(), namespace: all() }
     }
-    /// The zone of a top-level rule: the namespace of its policy.
+    /// Returns the scope of a top-level rule, which is the partition and namespace of its policy.
     pub fn of(tenancy: &Tenancy) -> Self {
         Self {
             partition: Label::Exact(Str::new(tenancy.partition())),
             namespace: Label::Exact(Str::new(tenancy.namespace())),
         }
     }
-    /// Widens the zone to the whole partition if `resource` is partition-scoped.
+    /// Returns the scope in which a rule for `resource` applies: every namespace if `resource` is partition-scoped, otherwise `self`.
     pub(crate) fn for_resource(&self, resource: Resource) -> Self {
         if resource.is_partition_scoped() {
             Self { partition: self.partition.clone(), namespace: Label::Prefix(Str::default()) }
@@ -343,8 +343,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reports a `partition` block that matches partitions other than the policy's own. Its rules are kept, because they can still
-    /// restrict a token there ([`crate::Authorizer::in_partition`]).
+    /// Reports a `partition` block that matches partitions other than the policy's own. The block's rules are kept, because they can still
+    /// restrict access in those partitions ([`crate::Authorizer::in_partition`]).
     fn check_partition(&mut self, line: u32, label: &Label) {
         let own = self.tenancy.partition();
         if own == "default" {

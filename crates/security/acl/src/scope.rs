@@ -97,8 +97,8 @@ pub(crate) fn keep(
     }
 }
 
-/// Whether the query reads a default policy or role of a namespace in which the caller has `acl:read`. The caller may read these, because
-/// they apply to that namespace's tokens.
+/// Whether the query reads one of a namespace's default policies or roles, and the caller has `acl:read` in that namespace. Such a read is
+/// allowed, because these defaults apply to the namespace's tokens.
 fn is_namespace_default(store: &Store, caller: &Caller, query: &AclQuery) -> bool {
     let (AclQuery::Policy { tenancy, id, .. } | AclQuery::Role { tenancy, id, .. }) = query else {
         return false;

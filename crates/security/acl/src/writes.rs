@@ -45,7 +45,7 @@ pub(crate) type Checked = Result<(), RequestError>;
 
 pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Checked {
     let write = |tenancy: &Tenancy| caller.require(&scope::permission(Level::Write, tenancy));
-    // Authorize against the namespace where the object is stored. If it does not exist, `acl:write` in any namespace suffices.
+    // Authorize against the namespace where the object is stored. If the object does not exist, `acl:write` in any namespace suffices.
     let stored = |tenancy: Option<Tenancy>| match tenancy {
         Some(tenancy) => write(&tenancy),
         None if caller.rights.allows_anywhere(Resource::Acl, Level::Write) => Ok(()),

@@ -63,7 +63,7 @@ pub(crate) fn selector_matches(selector: &str, identity: &Identity) -> bool {
 }
 
 impl Bindings {
-    /// Adds the grant of a rule.
+    /// Adds the role, policy or identity that a binding rule grants.
     ///
     /// # Errors
     /// The interpolated name is invalid for the bind type.

@@ -46,7 +46,8 @@ impl Mappings {
             map.retain(|claim, _| find(claims, claim).is_some());
         }
         let mut attributes = present.identity(claims)?;
-        // Also drop the `value` and `list` attributes, which list the names of all claims and so cannot be trusted to be complete.
+        // Also drop the bare `value` and `list` attributes. They enumerate all claim names, so they would be wrong for an incomplete set of
+        // claims.
         attributes.lists.retain(|name, _| name.starts_with("list."));
         Ok(attributes)
     }

@@ -140,7 +140,7 @@ impl<'a> Token<'a> {
 }
 
 impl<'a> RegisteredClaims<'a> {
-    /// Returns `None` if a registered claim has the wrong type.
+    /// Extracts the registered claims of RFC 7519. Returns `None` if one has the wrong type.
     fn read(claims: &'a Object<String, Value>) -> Option<Self> {
         let given = |name: &str| claims.get(name).filter(|value| !value.is_null());
         let time = |name: &str| match given(name) {

@@ -189,7 +189,7 @@ impl CertificateAuthority {
         })
     }
 
-    /// Records the initialization error that is returned to clients. Returns whether it changed.
+    /// Records the CA initialization error to return to clients. Returns whether it differs from the previous error.
     pub(crate) fn set_problem(&self, reason: &str) -> bool {
         let mut problem = self.problem.lock();
         let changed = problem.as_str() != reason;

@@ -54,7 +54,7 @@ impl CertificateAuthority {
         Ok(())
     }
 
-    /// Rejects a provider that an older server could not apply, before anything is changed in Vault.
+    /// Rejects the Vault provider while a server is too old to apply its configuration. Call it before changing anything in Vault.
     pub(crate) fn check_format(&self, wanted: &Provider) -> Result<(), RequestError> {
         let refusal = wanted.vault.as_ref().and_then(|_| self.consensus.refusal(wanted.config.format()));
         refusal.map_or(Ok(()), |why| Err(refused(format!("Vault cannot be the CA provider yet: {why}"))))
@@ -179,7 +179,7 @@ impl CertificateAuthority {
         Ok(vault.settings.state(&cert.pem()))
     }
 
-    /// Renews the intermediate in Vault under the stored root, even if the root mount has changed since.
+    /// Renews the intermediate CA in Vault. The stored root signs it, even if Vault's root mount now has a different root.
     pub(crate) async fn renew(
         &self,
         vault: &VaultCa<'_>,
@@ -224,7 +224,8 @@ impl CertificateAuthority {
         }
     }
 
-    /// Names for a CA certificate that Vault creates; `role` is `pri` or `sec`.
+    /// Builds the name, SPIFFE ID and TTL of a CA certificate for Vault to create. `role` is `pri` or `sec`, for a primary or secondary
+    /// datacenter.
     pub(crate) fn new_ca(&self, role: &str, cluster_id: &str, ttl: Duration) -> NewCa {
         let common_name = common_name(role, VAULT, &self.name_id(), cluster_id);
         NewCa { common_name, id: SpiffeId::signing(&trust_domain(cluster_id)), ttl }

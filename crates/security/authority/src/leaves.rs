@@ -97,8 +97,10 @@ impl Leaves {
         })
     }
 
-    /// Returns a service's leaf certificate and whether it was cached. The caller needs `service:write`. With `min_index`, it blocks up to
-    /// `wait` for a newer leaf. Otherwise it returns a leaf from the active CA if the servers are reachable.
+    /// Returns a service's leaf certificate, and whether it came from the cache. The caller needs `service:write`.
+    ///
+    /// If `min_index` is set, the call blocks for up to `wait` until there is a newer leaf. If not, the leaf is signed by the active CA,
+    /// provided that the servers are reachable.
     ///
     /// # Errors
     /// No leaf is cached and signing fails, or [`RequestError::Overloaded`] if the cache is full.

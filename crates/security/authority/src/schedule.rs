@@ -27,8 +27,8 @@ pub(crate) fn is_overdue(valid_after: i64, valid_before: i64, now: i64) -> bool 
     now >= renew_at(valid_after, valid_before, 1.0)
 }
 
-/// Returns the backoff after the CA rate-limits a CSR: a random point in the next window. `elapsed` is the time since the current
-/// window began.
+/// Returns the backoff after the CA rate-limits a CSR. Time is divided into periods of length `WINDOW`, and the retry falls at a random
+/// point in the next one. `elapsed` is the time since the current period began.
 pub(crate) fn next_window(elapsed: Duration, jitter: f64) -> Duration {
     WINDOW.saturating_sub(elapsed) + WINDOW.mul_f64(jitter.clamp(0.0, 1.0))
 }

@@ -12,15 +12,15 @@ use tokio::time::{Instant, timeout};
 use types::RequestError;
 use vault::{Client, Error, Issuer, NewCa, Pki, TIMEOUT, is_host_name};
 
-/// Maximum number of cached Vault logins: for the stored configuration and for recent changes.
+/// Maximum number of cached Vault clients. Besides the stored CA configuration, each recently proposed configuration may have one.
 const CONNECTIONS_MAX: usize = 4;
 /// Maximum TTL of a new intermediate mount: the longest valid `LeafCertTTL`.
 const MOUNT_TTL: Duration = Duration::from_secs(8760 * 3600);
 /// Seconds subtracted from a requested TTL, so that a certificate does not outlive its issuer if Vault's clock runs ahead.
 pub(crate) const SKEW_S: i64 = 60;
 
-/// An LRU cache of Vault connections.
-/// It lets the CA keep using the login from a configuration's validation, because an AppRole secret ID may be single-use.
+/// An LRU cache of Vault connections. It lets the CA reuse the login made while validating a configuration. A second login could fail,
+/// because an AppRole secret ID may be single-use.
 pub(crate) struct Connections {
     host_cas: HostAuthorities,
     recent: Mutex<VecDeque<Arc<Connection>>>,
@@ -30,7 +30,8 @@ struct Connection {
     client: Client,
     /// The most recently looked-up issuer. The lock is held during a lookup, so that concurrent requests share one lookup.
     issuer: tokio::sync::Mutex<Option<KnownIssuer>>,
-    /// Set after a timeout. Requests then fail immediately, until [`VaultCa::has_issuer`] gets a response.
+    /// The error from a Vault request that timed out. While it is set, requests fail immediately. It is cleared when
+    /// [`VaultCa::has_issuer`] gets a response.
     outage: Mutex<Option<Error>>,
 }
 
@@ -160,8 +161,8 @@ impl VaultCa<'_> {
         found
     }
 
-    /// Returns the intermediate's issuer ID in Vault, if it can sign.
-    /// Also creates the PKI role for leaves, which a mount set up by Consul lacks.
+    /// Returns the intermediate's issuer ID in Vault, or `None` if Vault cannot sign with it. Also creates the PKI role for leaves, because
+    /// a mount that Consul set up lacks that role.
     async fn issuer_id(&self, intermediate: &CaCert) -> Result<Option<String>, Error> {
         let (pki, pem) = (self.intermediate(), intermediate.pem());
         let mut known = self.connection.issuer.lock().await;
@@ -226,7 +227,8 @@ impl VaultCa<'_> {
         if !omitted.is_empty() {
             if csr.has_only_names_of(id) {
                 match pki.sign_leaf_as_requested(issuer, text, ttl).await {
-                    // Never omit a server certificate's only DNS name, because the certificate would be useless.
+                    // If Vault refuses, fall back to omitting the invalid names. A server's certificate is the exception, because it is
+                    // useless without its only DNS name.
                     Err(error @ Error::Status { status: 400 | 403, .. })
                         if !matches!(id.who, Identity::Server { .. }) =>
                     {

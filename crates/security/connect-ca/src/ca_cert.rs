@@ -141,7 +141,7 @@ impl CaCert {
         Ok(intermediate)
     }
 
-    /// Checks that this CA signed `cert_pem` as a leaf with the key and names of `csr`, the identity `id`, and no other name.
+    /// Checks that `cert_pem` is a leaf signed by this CA for the key in `csr`. Its SANs must be exactly `id` and the names in `csr`.
     ///
     /// # Errors
     /// [`CaError::Config`] says what differs.

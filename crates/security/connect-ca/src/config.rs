@@ -176,7 +176,7 @@ impl Settings {
     pub fn of(config: &CaConfig) -> Result<Self, CaError> {
         match config.config.as_ref().map(Opaque::to_json) {
             Some(Value::Object(mut map)) => {
-                // Skip `RootCert`, because its private key is not stored in the configuration.
+                // Ignore `RootCert`, which is valid only together with its private key. The stored configuration never holds that key.
                 map.remove("RootCert");
                 Self::read(&map)
             }

@@ -113,7 +113,7 @@ pub struct Csr {
     pub addresses: Vec<IpAddr>,
     pub(crate) key: PublicKey,
     pub(crate) subject: DistinguishedName,
-    /// Whether the fields above equal the CSR's SANs without any normalization.
+    /// Whether the parsed SANs in this struct are identical to the CSR's, that is, normalization changed nothing.
     verbatim: bool,
 }
 

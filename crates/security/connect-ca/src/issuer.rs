@@ -48,10 +48,10 @@ impl Authority {
         X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.issuer().as_raw() == self.subject)
     }
 
-    /// Re-signs the X.509 v3 certificate `der` with this CA's exact name as its issuer.
-    /// If `subject` is given, its name and key are copied in too.
+    /// Re-signs the X.509 v3 certificate `der`, setting its issuer to this CA's exact name. If a `subject` certificate is given, the result
+    /// also takes that certificate's subject name and public key.
     ///
-    /// This is needed because `rcgen` keeps only one value per attribute type, and so truncates names such as `DC=example,DC=com`.
+    /// This works around `rcgen`, which keeps only one value per attribute type and so truncates names such as `DC=example,DC=com`.
     pub(crate) fn reissue(&self, der: &[u8], subject: Option<&X509Certificate<'_>>) -> Option<Vec<u8>> {
         let [body, algorithm, _signature] = elements(der)?[..] else { return None };
         let mut fields = elements(body)?;

@@ -98,7 +98,7 @@ pub fn check_provider(
 ) -> Result<Vec<String>, CaError> {
     let given = Opaque::from_json(&Value::Object(ca_config.clone()));
     match provider {
-        // Only warn, because a datacenter whose CA is already initialized ignores these settings.
+        // Report unusable settings as warnings, not errors, because a datacenter whose CA is already initialized ignores them.
         "" | "consul" => {
             let usable = default_config("", Some(&given)).map(|(_, settings)| can_make(settings.key));
             let why = usable.ok().and_then(Result::err);

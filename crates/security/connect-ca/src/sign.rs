@@ -112,8 +112,8 @@ impl Signer {
         })
     }
 
-    /// Signs an intermediate CA for `trust_domain` and returns it as PEM. This CA need not name that trust domain itself, since an operator
-    /// may have supplied it.
+    /// Signs an intermediate CA for `trust_domain` and returns it as PEM. The signing CA's own certificate need not contain that trust
+    /// domain, because an operator may have supplied it.
     ///
     /// # Errors
     /// [`CaError::Config`] if the CSR is not for such an intermediate, with a message for the requester.

@@ -269,7 +269,8 @@ impl Split {
     }
 }
 
-/// Returns the `keys` that are set to `""`. They have no effect, but Terraform plans a change for each key that is not echoed back.
+/// Returns those of `keys` that are set to `""`. They have no effect, but the API must echo them back, or Terraform plans a change for
+/// each.
 fn empty_texts<'a>(
     given: &Map<String, Value>,
     keys: impl IntoIterator<Item = &'a str>,

@@ -262,7 +262,8 @@ impl Tls {
         let peer = stream.peer_addr();
         let session = TlsConnector::from(config).connect(server, stream).await.map_err(|e| {
             match gateway_failure(&e) {
-                // This alert comes from the gateway, not the server. Report an I/O error, because another gateway may have a route.
+                // The mesh gateway sent this TLS alert, not the server. Report it as an I/O error, because another gateway may have a
+                // route.
                 Some(reason) => Refused::Io(io::Error::new(io::ErrorKind::NotFound, reason)),
                 None if crate::reason::is_wrong_name(&e) => {
                     Refused::Tls(format!("{}; {}", Refused::from_handshake(e), node_name_hint(name)))

@@ -71,7 +71,7 @@ fn check_constraints(cert: &X509Certificate<'_>, role: Role, now: UnixTime) -> R
     Ok(())
 }
 
-/// Whether a CA signed the certificate directly. CAs with name constraints never match.
+/// Whether the CA `anchor` signed the certificate directly. Always false for a CA with name constraints.
 fn has_signed(
     anchor: &TrustAnchor<'_>,
     cert: &X509Certificate<'_>,

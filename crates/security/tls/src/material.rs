@@ -52,7 +52,7 @@ pub struct Material {
     pub(crate) enrollment: Enrollment,
     pub(crate) https: Option<Arc<ServerConfig>>,
     pub(crate) grpc: Option<Arc<ServerConfig>>,
-    /// The CAs and certificate of `internal_rpc`, for health checks.
+    /// The CAs of `internal_rpc`. Health checks may use them, and the certificate below.
     pub(crate) roots: Option<Arc<RootCertStore>>,
     pub(crate) key: Option<Arc<SingleCertAndKey>>,
     pub(crate) own: Vec<OwnCertificate>,

@@ -64,8 +64,8 @@ pub fn algorithms() -> WebPkiSupportedAlgorithms {
         let library = ring::default_provider().signature_verification_algorithms;
         let mut all: Vec<Algorithm> = library.all.to_vec();
         all.extend([&SHA256 as Algorithm, &SHA384, &SHA512]);
-        // Also allow P-521 keys in the other ECDSA schemes, which in TLS 1.2 do not fix the curve.
-        // TLS 1.3 uses only each scheme's first algorithm.
+        // Also allow P-521 keys in the other ECDSA schemes, because in TLS 1.2 a scheme does not determine the curve. TLS 1.3 is
+        // unaffected, because rustls then uses only each scheme's first algorithm.
         let p521_for = |scheme| match scheme {
             SignatureScheme::ECDSA_NISTP256_SHA256 => Some(&SHA256 as Algorithm),
             SignatureScheme::ECDSA_NISTP384_SHA384 => Some(&SHA384 as Algorithm),

@@ -127,7 +127,8 @@ impl Pki<'_> {
         text(&self.post("root/sign-self-issued", json!({ "certificate": certificate })).await?, "certificate")
     }
 
-    /// Imports the certificate for a key from [`Self::generate_intermediate`]. Only a mount's first issuer becomes its default.
+    /// Imports the signed certificate for a key created by [`Self::generate_intermediate`]. Vault makes it the default issuer only if it is
+    /// the mount's first.
     pub async fn import_issuer(&self, certificate: &str) -> Result<(), Error> {
         self.post("intermediate/set-signed", json!({ "certificate": certificate })).await.map(drop)
     }

@@ -1,8 +1,8 @@
 //! Finds the calls whose outcome differs after a change of config entries.
 //!
-//! Each upstream or gateway host has a table of rules (`table`). The paths and methods in the old and new rules and intentions
-//! partition all requests into equivalence classes (`requests`), and one request of each class is evaluated against both versions
-//! (`outcomes`). Other conditions are compared instead of evaluated, so a changed condition is never missed.
+//! Each upstream or gateway host has a table of routing rules (`table`). The paths and methods that the old and new rules and intentions
+//! match on divide all requests into equivalence classes (`requests`). One request of each class is evaluated against both versions
+//! (`outcomes`). Other match conditions, such as headers, are only compared for equality, so a change to one is never missed.
 
 mod branch;
 mod budget;
@@ -74,8 +74,8 @@ pub(crate) fn compare(
 struct Comparison<'a> {
     versions: &'a [Version<'a>; 2],
     callers: &'a [Callers; 2],
-    /// Services that can call without declaring an upstream, grouped by tenancy and call mode. Members of a group behave identically unless
-    /// a config entry names one of them.
+    /// Services that can call others without declaring an upstream, grouped by tenancy and by how they dial. Members of a group behave
+    /// identically unless a config entry names one of them.
     groups: Vec<BTreeSet<&'a ServiceId>>,
     changed_intentions: BTreeSet<&'a ServiceId>,
     has_same_modes: bool,

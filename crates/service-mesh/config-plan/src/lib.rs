@@ -1,8 +1,8 @@
 //! Predicts what writing and deleting config entries would change.
 //!
-//! [`plan`] tries the changes on the servers' own state machine to find an order that works (`order`). It then compares the entries
-//! (`diff`), their problems (`problems`) and the calls between services (`calls`) before and after. It knows only the [`Cluster`] that
-//! it is given, so a plan reveals nothing that its requester could not read.
+//! [`plan`] tries the changes on the servers' own state machine to find an order that it accepts (`order`). It then compares the states
+//! before and after: the entries (`diff`), their lint findings (`problems`) and the calls between services (`calls`). It sees only the
+//! [`Cluster`] that it is given, so a plan reveals nothing that its requester could not read.
 
 mod calls;
 mod cluster;

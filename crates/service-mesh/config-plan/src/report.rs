@@ -110,7 +110,7 @@ pub struct Requests {
 pub enum Effect {
     /// Requests that succeed now would be denied, or have no route.
     Denied,
-    /// Requests that are denied or have no route would succeed.
+    /// Requests that are now denied or have no route would succeed after the change.
     Allowed,
     /// Requests would go to different targets, or be split differently.
     Rerouted,

@@ -178,7 +178,8 @@ fn edited(mut entry: ConfigEntry, edit: impl FnOnce(&mut Vec<IntentionSource>)) 
     if body.sources.is_empty() && body.dry_run_sources.is_empty() {
         return Ok(Change::Delete);
     }
-    // Clear the entry's `DryRun` flag, because an individually written intention is always enforced. Existing dry-run sources are kept.
+    // Clear the entry's `DryRun` flag, because an intention written through the single-intention API is always enforced. The entry's
+    // existing dry-run sources stay in dry-run mode.
     body.dry_run &= body.sources.is_empty();
     finish(&mut entry)?;
     // Validate only changed sources, so that an invalid stored regex cannot block a new deny intention.

@@ -34,8 +34,8 @@ pub fn prepare(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     check_values(&entry.body)
 }
 
-/// Like [`prepare`], for an entry that another cluster has stored, but keeps legacy intention IDs. Header modifiers with disallowed Envoy
-/// command operators are accepted too, because they are dropped when proxies are configured.
+/// Like [`prepare`], for an entry imported from another cluster. It keeps legacy intention IDs. It also accepts header modifiers with
+/// disallowed Envoy command operators, because they are dropped when proxies are configured.
 ///
 /// # Errors
 /// As [`prepare`].
@@ -81,7 +81,7 @@ pub fn read(value: &serde_json::Value) -> Result<ConfigEntry, Refusal> {
 /// Like [`read`], for `config_entries.bootstrap`. An error would stop the agent, so problems that Consul tolerates become warnings.
 ///
 /// Headers with disallowed Envoy command operators are removed. An entry is kept even if proxies would reject one of its values, because
-/// its other fields may restrict access.
+/// dropping it could lift an access restriction in another field.
 ///
 /// # Errors
 /// The entry breaks a rule of its kind.

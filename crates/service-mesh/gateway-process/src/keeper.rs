@@ -37,7 +37,7 @@ mod tests {
     use super::*;
     use tokio::time::{Instant, timeout};
 
-    /// Milliseconds at which `restore` is called within 40 s, if its first `failures` calls fail.
+    /// Runs the retry loop for 40 s, failing the first `failures` calls to `restore`. Returns the time of each call in milliseconds.
     async fn calls(reconnected: &Notify, failures: usize) -> Vec<u128> {
         let (start, mut calls) = (Instant::now(), Vec::new());
         let restore = async || {

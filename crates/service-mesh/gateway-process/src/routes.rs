@@ -51,7 +51,7 @@ impl Kind {
         }
     }
 
-    /// Returns how the Envoy `stat_prefix` starts on filter chains for this kind of route. `None` if the kind has no dedicated chain.
+    /// Returns the start of the Envoy `stat_prefix` for this kind of route's filter chains, or `None` if it has no dedicated chain.
     pub fn stat_prefix(self) -> Option<&'static str> {
         match self {
             Self::RemoteService | Self::RemoteServer => Some("mesh_gateway_remote"),

@@ -61,8 +61,8 @@ pub async fn carry<F: Future<Output = ()>>(
     }
 }
 
-/// Whether a write error shows that the peer had closed cleanly, with a FIN. A later EOF does not show this: the kernel reports a reset
-/// only once, and reads return EOF afterwards.
+/// Whether a write error shows that the peer closed cleanly, with a FIN. Reading EOF afterwards would not prove that, because the kernel
+/// reports a reset only once and then returns EOF.
 pub fn follows_orderly_close(write_error: &io::Error) -> bool {
     write_error.kind() == io::ErrorKind::BrokenPipe
 }

@@ -58,7 +58,7 @@ pub struct Bootstrap<'a> {
     pub token: &'a str,
     /// Settings of the proxy.
     pub config: Settings,
-    /// Whether the tracing provider goes into listeners instead of the deprecated `tracing` field.
+    /// Whether the tracing provider is configured on each listener, instead of in the bootstrap's deprecated `tracing` field.
     pub traces_by_listener: bool,
     /// Whether metrics also get the deprecated tags.
     pub deprecated_tags: bool,

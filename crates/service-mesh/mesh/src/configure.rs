@@ -61,7 +61,8 @@ pub fn configure(agent: &AgentContext, proxy: &Proxy, source: &dyn InputSource) 
                     Some(format!("{:?} is {kind}, not a supported proxy or gateway", proxy.id));
             }
         }
-        // Wait for proxy-defaults. Otherwise a reconnecting proxy would briefly lose its tracing and drain its listeners twice.
+        // Send nothing until proxy-defaults has loaded. Otherwise a reconnecting proxy would briefly lose its tracing and drain its
+        // listeners twice.
         out.resources = defaults.and(out.resources);
         if let Some(resources) = &mut out.resources {
             traced.into_iter().for_each(|traced| traced.add_cluster(resources));

@@ -145,8 +145,8 @@ impl Upstreams<'_> {
                 });
             }
         }
-        // If any destination is `Direct`, enable the TLS and HTTP inspectors only on the ports that need them. The inspectors stall
-        // protocols in which the server speaks first.
+        // If the proxy dials any destination directly, enable the TLS and HTTP inspectors only on the ports that need them. The inspectors
+        // stall protocols in which the server speaks first.
         let inspected = |ports: Vec<u16>| match direct.is_empty() {
             _ if ports.is_empty() => None,
             true => Some(Ports::ALL),

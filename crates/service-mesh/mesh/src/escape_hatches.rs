@@ -52,8 +52,8 @@ fn add_discovered(out: &mut Resources, mut custom: Json, mut plan: Cluster, foun
     endpoints.into_iter().for_each(|endpoints| out.add_endpoints(endpoints));
 }
 
-/// Adds the custom cluster from `envoy_local_cluster_json`. Returns false if that key is unset. Also returns false for this release's
-/// built-in proxy, which does not support the key.
+/// Adds the custom cluster from `envoy_local_cluster_json`. Returns false if that key is unset, or if the proxy is the current built-in
+/// proxy, which does not support the key.
 pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settings) -> bool {
     if out.is_planned() {
         return false;
@@ -76,7 +76,7 @@ pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settin
 
 /// Adds the custom listener from `envoy_listener_json`, or returns false if that key is unset.
 ///
-/// No check for the built-in proxy is needed here, because its upstreams that set the key were disabled earlier.
+/// The built-in proxy does not support the key, but needs no check here: its upstreams that set the key were disabled earlier.
 pub(crate) fn add_listener(out: &mut Resources, name: &str, settings: &Settings) -> bool {
     match EscapeHatch::LISTENER.read(settings) {
         Ok(None) => return false,

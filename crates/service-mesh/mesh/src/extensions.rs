@@ -48,7 +48,8 @@ struct Extension {
 enum Change {
     /// Inserts an HTTP or network filter.
     Filter(Filter),
-    /// Calls an external authorizer, which may be a mesh service. The second field is `Some` if the built-in proxy supports the call.
+    /// Calls an external authorizer. The fields are Envoy's filter, the built-in proxy's equivalent if it has one, and the authorizer's
+    /// mesh service if it is one.
     Authorize(Filter, Option<Box<authorizer::Planned>>, Option<filters::TargetService>),
     /// Injects a fault into every request.
     Fault(Side, Fault),

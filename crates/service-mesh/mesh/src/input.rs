@@ -62,8 +62,8 @@ pub enum ProxyKind {
 }
 
 impl ProxyKind {
-    /// Returns the kind of a built-in proxy that supports configuration formats up to `format`. The newest format that both the proxy and
-    /// this agent support is chosen.
+    /// Returns the `ProxyKind` for a built-in proxy that supports configuration formats up to `format`. It uses the newest format that both
+    /// the proxy and this agent support.
     pub fn planned(format: NonZeroU32, has_bootstrap: bool) -> Self {
         Self::Planned { format: format.get().min(proxy_plan::FORMAT), has_bootstrap }
     }
@@ -205,8 +205,8 @@ impl<'a> Inputs<'a> {
         }
     }
 
-    /// Returns a service's mesh instances that match `filter`. If none match, returns its terminating gateways unfiltered, because a
-    /// gateway selects the subset's instances itself.
+    /// Returns a service's mesh instances that match the subset `filter`. If none match, returns all of the service's terminating gateways,
+    /// because a gateway applies the filter itself.
     pub(crate) fn instances(
         &self,
         datacenter: Option<&Str>,

@@ -24,7 +24,8 @@ use types::Str;
 
 const MANAGER: &str = "envoy.filters.network.http_connection_manager";
 
-/// Returns the fallbacks, best first. A `None` item removes the proxy's previous resource.
+/// Returns the replacements to try, best first, after a proxy has rejected the resource `refused`. A `None` item means removing the
+/// resource from the proxy.
 pub(crate) fn fallbacks(
     kind: Kind,
     name: &str,
@@ -54,10 +55,10 @@ pub(crate) fn fallbacks(
 
 pub(crate) const NO_ROOTS_VERSION: &str = "refused";
 
-/// Builds a placeholder for a peer's CA roots that a proxy has rejected.
-/// The placeholder holds the local roots, because Envoy requires at least one certificate.
+/// Builds a placeholder secret for use after a proxy has rejected a peer's CA roots. It holds the local roots, because Envoy requires at
+/// least one certificate.
 ///
-/// It admits nobody: TLS contexts that use it require a peer's identity, which the local CA never signs.
+/// No certificate passes with it: the TLS contexts that use it require a peer's identity, which the local CA never signs.
 pub(crate) fn no_peer_roots(resources: &Resources, name: &str) -> Option<Resource> {
     let mut secret = resources.get(Kind::Secret, &Str::new_static(ROOTS))?.to_json(Kind::Secret);
     secret["name"] = name.into();

@@ -37,11 +37,11 @@ pub(crate) fn outgoing(mesh: Option<&Mesh>) -> Normalization {
     Normalization { underscores: None, ..incoming(mesh) }
 }
 
-/// Makes a gateway resolve `.` and `..` path segments regardless of the `mesh` entry, and reject paths in which they are ambiguous. Other
-/// escaped slashes are handled as the `mesh` entry says, because many APIs use them in names.
+/// Makes a gateway resolve `.` and `..` path segments whatever the `mesh` config entry says, and reject paths in which such a segment is
+/// ambiguous. Escaped slashes elsewhere in a path still follow the `mesh` entry, because many APIs use them in names.
 ///
-/// If `host` is set, the gateway also rejects a `Host` that is not canonical apart from its case and port. Otherwise header conditions
-/// could see a different host than routing does, since virtual host matching ignores everything after a colon.
+/// If `host` is set, the gateway also rejects a `Host` header that is not canonical, ignoring case and port. Virtual host matching ignores
+/// everything after a colon, so header conditions could otherwise see a different host than routing does.
 pub(crate) fn protect_gateway(http: &mut Http, mesh: Option<&Mesh>, host: bool) {
     let underscores = http.normalize.underscores;
     http.normalize = Normalization { path: true, underscores, strip_host_dot: host, ..outgoing(mesh) };

@@ -37,7 +37,8 @@ impl Upstreams<'_> {
             peer.map_or_else(|| format!("{host}.external"), |p| p.cluster_name(service, owner.namespace()));
         let settings = Settings::new(upstream.config.as_ref());
         let timeout_ms = settings.number("connect_timeout_ms").filter(|ms| *ms > 0);
-        // The exporter decides whether its gateway terminates HTTP, so the local protocol setting is ignored.
+        // Use the protocol that the exporting peer reports and ignore the local setting, because the peer decides whether its gateway
+        // terminates HTTP.
         let protocol = import.as_ref().map_or("tcp", |import| import.protocol.as_str());
         let cluster = PeerCluster {
             name: &name,

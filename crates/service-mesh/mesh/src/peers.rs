@@ -12,7 +12,8 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Name prefix of the secrets that hold peer roots. It must sort after `roots`: older built-in proxies trust the first roots secret.
+/// Name prefix of the secrets that hold a peer's CA roots. These names must sort after the local `roots` secret, because older built-in
+/// proxies trust the first roots secret that they receive.
 pub(crate) const SECRET_PREFIX: &str = "roots:";
 /// A regular expression for one component of a SPIFFE ID. It excludes the separators of `x-forwarded-client-cert`.
 pub(crate) const ANY_COMPONENT: &str = "[^/;,]+";
@@ -160,7 +161,8 @@ pub(crate) struct Consumers {
 
 impl Consumers {
     pub(crate) fn read(inputs: &Inputs<'_>, owner: &Tenancy, service: &str) -> Self {
-        // Check the partition's peer list first. All proxies share that watch, and an empty list saves a watch per service.
+        // Check first whether the partition has any peers. All proxies share that watch, so without peers no service needs a watch of its
+        // own.
         if all(inputs, owner.partition()).is_empty() {
             return Self::default();
         }

@@ -1,7 +1,8 @@
 //! The xDS stream of the built-in proxy, whose resources are called plans.
 //!
-//! All plans share one resource type, so each response contains all changes, and at most one response is unacknowledged. Nothing is resent
-//! after a NACK, because the proxy has applied the plans that it could decode and fails closed for the rest.
+//! All plans share one resource type, so each response contains all changes. At most one response is unacknowledged at a time.
+//!
+//! Nothing is resent after a NACK. The proxy has then already applied the plans that it could decode, and fails closed for the rest.
 
 use crate::{
     kind::Kind,
@@ -28,7 +29,7 @@ pub struct PlanResponse {
 /// The server-side state of a built-in proxy's configuration stream.
 #[derive(Default)]
 pub struct PlanSession {
-    /// The version of each resource that the proxy has or was sent; `None` until it subscribes.
+    /// The version of each resource that the proxy already holds or has been sent. `None` until the proxy subscribes.
     has: Option<HashMap<Str, Str>>,
     /// The nonce of the response that the proxy has not acknowledged yet.
     sent: Option<Str>,

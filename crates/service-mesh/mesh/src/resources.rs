@@ -80,9 +80,9 @@ pub struct Resources {
     of: BTreeMap<(Kind, Str), Arc<Resource>>,
     /// The resources that failed to build, with the reasons. See [`Self::keep`].
     pub refused: Vec<(Kind, Str, String)>,
-    /// The name of each listener with a digest of its access rules.
+    /// Pairs of a listener's name and the digest of its access rules.
     guards: Vec<(Str, Str)>,
-    /// The access rule digests of resources that failed to build.
+    /// For each resource that failed to build, the digest of the access rules that it should have had.
     failed_guards: BTreeMap<(Kind, Str), Str>,
     extensions: Extensions,
     tracing: TracingHatches,
@@ -91,7 +91,7 @@ pub struct Resources {
     plans: Option<Box<Plans>>,
     /// The name of the listener bound to each address, for detecting conflicts.
     bound: BTreeMap<SocketAddr, Str>,
-    /// Whether falling back to the proxy's previous listeners is disabled; see [`Self::keep_nothing`].
+    /// Whether a listener that fails to build is removed, instead of the proxy keeping its previous version. See [`Self::keep_nothing`].
     keeps_nothing: bool,
 }
 
@@ -113,7 +113,8 @@ impl Resources {
 
     /// Reports that part of a resource was omitted. The rest of the resource is still served.
     pub(crate) fn report(&mut self, kind: Kind, subject: &str, why: String) {
-        // Parenthesize the subject, so that `keep` does not mistake it for a failed resource and restore that resource's old version.
+        // Put the subject in parentheses, so that it never equals a resource name. Otherwise `keep` would treat that resource as failed and
+        // restore its old version.
         let report = (kind, Str::from(format!("({subject})")), why);
         if self.refused.last() != Some(&report) {
             self.refused.push(report);
@@ -199,8 +200,8 @@ impl Resources {
         }
     }
 
-    /// Frees the build-time state and interns each resource in `pool`. Afterwards [`Self::keep`] cannot be called on this value, but can
-    /// still take it as the `earlier` argument.
+    /// Frees the state needed only while building, and interns each resource in `pool`. A compacted value may still be the `earlier`
+    /// argument of [`Self::keep`], but not its receiver.
     pub fn compact(&mut self, pool: &mut ResourcePool) {
         let Self { mut of, refused, mut guards, .. } = std::mem::take(self);
         guards.shrink_to_fit();
@@ -269,7 +270,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Builds a listener with these access rules. With `is_valid` it also gets a cluster; otherwise the listener is invalid.
+    /// Builds a test configuration with one listener that has `access_rules`. If `is_valid` is set, it also has a cluster. Otherwise the
+    /// listener fails to encode.
     fn build(name: &str, is_valid: bool, access_rules: &str) -> Resources {
         let mut out = Resources::default();
         out.guard(name, &json!(access_rules));

@@ -63,8 +63,8 @@ pub(crate) fn inline(name: &str, host: &str, routes: Vec<Route>, has_clusters: b
     Routes::Inline(Box::new(RouteTable { validate_clusters, ..table(name, vec![any_host(host, routes)]) }))
 }
 
-/// Returns the filters that the routes need, in order. They are configured per route, so the listener changes only when a filter is
-/// first needed or no longer needed.
+/// Returns the HTTP filters that the routes need, in order. The filters' settings live in the routes, so the listener changes only when a
+/// filter is added or removed.
 pub(crate) fn filters<'a>(routes: impl Iterator<Item = &'a Route> + Clone) -> Vec<Filter> {
     let cors = routes.clone().any(|route| route.cors.is_some()).then_some(Filter::Cors);
     let fault = routes.clone().any(|route| route.fault.is_some()).then_some(Filter::RouteFault);

@@ -80,7 +80,7 @@ struct Sent {
 
 /// The xDS state of one resource type.
 ///
-/// To save memory, the collections that every proxy fills are hash tables. A B-tree would allocate room for at least eleven entries.
+/// `names` and `has` are hash tables to save memory per proxy, because even a small B-tree allocates room for eleven entries.
 #[derive(Default)]
 struct Channel {
     /// Whether the proxy has requested this type.

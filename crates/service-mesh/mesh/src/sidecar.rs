@@ -93,8 +93,8 @@ pub(crate) fn sidecar(planning: Planning<'_>, proxy: &ServiceProxy) -> Option<Re
     let application = expose::Application {
         address: &proxy.local_service_address,
         port: proxy.local_service_port,
-        // HTTP/2 paths can also use `local_app` if it is a custom cluster, which picks its own protocol. They must use it if the
-        // application listens on a Unix socket, since there is no port for a separate cluster.
+        // Exposed HTTP/2 paths can also use the `local_app` cluster if the user defined it, because it then sets its own protocol. They
+        // must use it if the application listens on a Unix socket, because a separate cluster would need a port.
         takes_http2: matches!(public.protocol().as_str(), "http2" | "grpc")
             || matches!(EscapeHatch::LOCAL_CLUSTER.read(&settings), Ok(Some(_)))
             || !proxy.local_service_socket_path.is_empty(),

@@ -21,8 +21,8 @@ pub(crate) struct Identity<'a> {
     pub(crate) leaf: &'a ServiceLeaf,
     pub(crate) roots: &'a CaRoots,
     pub(crate) tls: Option<&'a MeshTls>,
-    /// A suffix of the secret's name, such as `?ns=shop`.
-    /// It distinguishes this leaf certificate from the proxy's others for the same service name.
+    /// A suffix for the SDS secret's name, such as `?ns=shop`. It is needed if the proxy has several leaf certificates for one service
+    /// name.
     pub(crate) qualifier: &'a str,
 }
 

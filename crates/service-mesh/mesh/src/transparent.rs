@@ -84,8 +84,8 @@ impl Upstreams<'_> {
         let near = names.iter().map(|name| (tenancy, name));
         let far = intentions.allowed_elsewhere(inputs, source);
         for (of, name) in near.chain(far.iter().map(|(of, name)| (of, name))) {
-            // Do not match virtual IPs for explicit upstreams, nor for the proxy's own service outside Kubernetes. Their instances can
-            // still be dialed by IP.
+            // Do not match the virtual IPs of explicit upstreams. Skip the proxy's own service too, unless it has a Kubernetes cluster IP.
+            // The instances of these services can still be dialed by IP.
             let is_own = of == tenancy && fold(name) == fold(own);
             if explicit(of, name)
                 || is_own && !inputs.chain_parts(of, name).as_deref().is_some_and(has_cluster_ip)

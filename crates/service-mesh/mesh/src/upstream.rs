@@ -51,7 +51,7 @@ pub(crate) struct Upstreams<'a> {
 }
 
 impl<'a> Upstreams<'a> {
-    /// Creates the upstream settings for the sidecar `instance`. `own` has the entries of its service's discovery chain.
+    /// Creates the settings shared by the upstreams of the sidecar `instance`. `own` holds the config entries of the sidecar's own service.
     pub(crate) fn new(
         clusters: Clusters<'a>,
         instance: &'a NodeService,

@@ -143,8 +143,8 @@ fn is_sent(plan: &HttpAuthorizer, name: &HeaderName) -> bool {
         || !is_fixed(name) && is_listed(&plan.to_authorizer, name)
 }
 
-/// Whether some authorizer sets this header and no authorizer reads it.
-/// A client's value of such a header must be stripped before routing and access checks.
+/// Whether some external authorizer sets this header and none reads it. If the client sends such a header, it must be stripped before
+/// routing and access checks.
 pub(crate) fn is_only_an_output(filters: &[Filter], name: &HeaderName) -> bool {
     let mut authorizers = filters
         .iter()

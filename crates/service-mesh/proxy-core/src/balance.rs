@@ -54,7 +54,7 @@ pub struct Placement {
     pub healthy: bool,
     pub weight: u32,
     pub priority: u32,
-    /// The index and weight of the endpoint's group.
+    /// The index and weight of the endpoint's locality group.
     pub share: Option<(u32, u32)>,
 }
 
@@ -169,14 +169,15 @@ impl<H: Host> Balancer<H> {
         true
     }
 
-    /// Decides whether to eject an apparently dead endpoint although the default ejection limit of 10% is reached. Without this exception,
-    /// a cluster of fewer than ten endpoints could never eject one.
+    /// Decides whether to eject an apparently dead endpoint even though the default ejection limit of 10% has been reached. Without this
+    /// exception, a cluster of fewer than ten endpoints could never eject one.
     fn make_room(&mut self, key: u64, cause: Observation, now: Duration) -> bool {
         if matches!(cause, Observation::Status(..502 | 505..)) {
             return false;
         }
-        // Allow only one provisional ejection (one over the limit, not caused by a failed connect) at a time. A sidecar also returns 503
-        // when its application is merely overloaded, and more ejections would worsen that. One at a time suits rolling restarts too.
+        // End any provisional ejection, so that only one exists at a time. An ejection is provisional if it exceeds the limit and was not
+        // caused by a failed connect. A sidecar also returns 503 when its application is merely overloaded, and more ejections would worsen
+        // that. Rolling restarts also replace one endpoint at a time.
         for member in self.members.iter_mut().filter(|member| member.ejections.is_provisional) {
             member.ejections.until = member.ejections.until.min(now);
         }
@@ -191,7 +192,8 @@ impl<H: Host> Balancer<H> {
         has_room
     }
 
-    /// Records a probe result, and returns whether it ejected the endpoint. Only healthy endpoints are ejected.
+    /// Records whether an endpoint failed to answer a liveness probe, and returns whether that ejects it. An endpoint that health checks
+    /// already exclude is not ejected.
     pub fn set_silent(&mut self, key: u64, is_silent: bool) -> bool {
         self.invalidate();
         let Some(member) = self.members.iter_mut().find(|member| member.host.key() == key) else {

@@ -174,11 +174,13 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Whether the current rules still allow a request that was allowed under the `earlier` settings. Its JWTs are not verified again.
+    /// Whether the current rules still allow a request that the `earlier` settings allowed. JWTs are not verified again, and external
+    /// authorizers are not called again.
     ///
-    /// Authorizers can modify a request, so `stages` holds a copy of it from before each authorizer and after the last one. Each filter is
-    /// evaluated on the copy that it would see. Authorizers are not called again, so the request is denied unless the current authorizers
-    /// are a prefix of those in `earlier`.
+    /// The request is therefore denied unless the current authorizers are a prefix of those in `earlier`.
+    ///
+    /// `stages` holds copies of the request from before each authorizer and after the last, because an authorizer can modify it. Each
+    /// filter is evaluated on the copy that it would have seen.
     pub fn still_allow(&self, earlier: &Http, stages: &[Admitted], tokens: &Tokens) -> bool {
         let mut stages = stages.iter();
         let mut called = earlier.filters.iter().filter(|filter| matches!(filter, Filter::Authorize(_)));

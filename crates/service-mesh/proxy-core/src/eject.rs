@@ -56,7 +56,7 @@ fn reaches(streak: &mut u32, failed: bool, limit: Option<u32>) -> bool {
 pub(crate) struct Ejections {
     /// When the latest ejection ends.
     pub(crate) until: Duration,
-    /// Whether the ejection ends early when another endpoint must be ejected.
+    /// Whether this ejection may be ended early to make room for ejecting another endpoint.
     pub(crate) is_provisional: bool,
     /// Whether the ejection exceeds the limit that Envoy would enforce.
     pub(crate) exceeds_limit: bool,

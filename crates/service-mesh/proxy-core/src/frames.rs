@@ -20,7 +20,7 @@ pub struct Frames {
     header: Vec<u8>,
     /// Bytes remaining in the preface or the current payload.
     left: usize,
-    /// The start of the current payload, if it is being searched for `:authority`.
+    /// The bytes of the current frame's payload seen so far, if the payload is being searched for `:authority`.
     block: Option<Vec<u8>>,
     /// The stream whose header block the current frame completes, or 0.
     completing: u32,

@@ -47,7 +47,8 @@ plans! {
     pub enum ForwardedFor {
         /// Takes the client address from `X-Forwarded-For`, this many entries from the end. The header is forwarded unchanged.
         Trust(u32),
-        /// Like `Trust`, but then appends the connection's address to the header. A count of 0 selects that address.
+        /// Like `Trust`, but also appends the connection's address to `X-Forwarded-For`. With a count of 0, that address is the client
+        /// address.
         Append(u32),
     }
 

@@ -73,8 +73,8 @@ sparse_plans! {
         /// The filter chains. The most specific match wins, comparing fields in this order without backtracking: port, address,
         /// server name, TLS, HTTP, source.
         pub chains: Vec<Chain>,
-        /// Whether to match the destination address before the port. In this mode, if no chain matches a field's value, the chains that
-        /// leave that field unset remain candidates.
+        /// Whether filter chains are matched by destination address before port. In this mode, a chain that leaves a field unset is the
+        /// fallback when no chain matches that field's value.
         pub address_first: bool,
         /// The chain for connections that match no other chain. Without it, such connections are closed.
         pub default_chain: Option<Box<Chain>>,

@@ -80,7 +80,7 @@ plans! {
     pub enum ClientAuth {
         /// Requires a certificate that chains to the roots in this secret.
         Mesh(Str),
-        /// Like `Mesh`, and the certificate's URI must match the pattern.
+        /// Like `Mesh`, but the certificate's URI SAN must match the pattern.
         Peer(Str, Pattern),
         /// Requires a certificate from a CA outside the mesh.
         Ca {

@@ -112,8 +112,8 @@ impl Admin {
     }
 }
 
-/// Binds the admin API's address, and points the metrics and readiness listeners at it. If they need it and no address is configured, uses
-/// a free loopback port.
+/// Binds the admin API's address, and points the metrics and readiness listeners at it. If those listeners exist but no admin address is
+/// configured, binds a free loopback port.
 pub(crate) fn bind(options: &mut Options, network: &dyn Network) -> Result<Vec<TcpListener>, RunError> {
     let listen = |address: SocketAddr, bind: fn(SocketAddr) -> io::Result<std::net::TcpListener>| {
         let socket = network

@@ -35,7 +35,7 @@ pub enum RunError {
     /// The initial configuration has no listener, for the given reasons.
     #[error("There is nothing to do for this proxy. {0}")]
     NothingToDo(String),
-    /// No source of plans is configured.
+    /// No source of proxy configuration is set.
     #[error("the proxy has no agent to connect to")]
     NoSource,
     /// A task panicked.

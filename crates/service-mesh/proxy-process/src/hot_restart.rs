@@ -33,7 +33,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed handover.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A `Network` that offers inherited or pre-bound listening sockets to the listeners that need them. It holds the sockets not yet claimed.
+/// A `Network` that gives a listener an already bound socket for its address, such as one inherited in a hot restart. The list holds the
+/// sockets that no listener has claimed yet.
 #[derive(Default)]
 pub(crate) struct Inherited(Mutex<Vec<(SockAddr, Socket)>>);
 

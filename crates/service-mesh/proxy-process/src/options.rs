@@ -55,7 +55,7 @@ pub struct AdminAddress {
     pub required: bool,
 }
 
-/// What to do if at startup the agent rejects the proxy, the first configuration has no listener, or a listener cannot be bound.
+/// How to handle a startup failure: the agent rejects the proxy, the first configuration has no listener, or a listener cannot be bound.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Startup {
     /// The process exits with the error.
@@ -77,16 +77,16 @@ pub struct HttpSource {
 /// How the HTTP API identifies a proxy.
 #[derive(Debug)]
 pub enum ProxyIdentity {
-    /// By its service ID on the agent.
+    /// The proxy is identified by its service ID on the agent.
     Registered(String),
-    /// By its service ID and its catalog node. The node does not need to run an agent.
+    /// The proxy is identified by its service ID and its catalog node. The node does not need to run an agent.
     OnNode {
         /// The service ID.
         id: String,
         /// The node's name.
         node: String,
     },
-    /// By a service definition that is not registered.
+    /// The proxy is identified by a service definition that is not registered.
     Unregistered(Json),
 }
 

@@ -212,7 +212,7 @@ async fn handshake(
     plan: &plan::ServerTls,
     mut socket: Socket,
 ) -> io::Result<Stream> {
-    // Check for TLS first: rustls would send an alert, which a plaintext client would mistake for a response.
+    // Reject plaintext before rustls sees it. rustls would send a TLS alert, which a plaintext client would mistake for a response.
     if first_byte(&mut socket).await? != TLS_HANDSHAKE {
         return Err(io::Error::other(
             "the client sent plaintext; a transparent proxy does that without an intention",

@@ -113,7 +113,7 @@ impl Direction {
         if *self != Self::Closed {
             let flushed = to.poll_flush(cx);
             if std::mem::take(&mut to.has_written) && flushed.is_pending() {
-                // Count zero bytes to signal progress, because the receiver is slow but has not stalled.
+                // Report a transfer of zero bytes, so that a slow receiver that still accepts data does not count as stalled.
                 count(0);
             }
             ready!(flushed).inspect_err(|_| *self = Self::Unwritable)?;

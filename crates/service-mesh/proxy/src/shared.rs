@@ -20,7 +20,8 @@ pub(crate) struct Shared {
     pub(crate) common: Arc<Common>,
     /// The connection budget for all clients other than the sidecar's own application.
     pub(crate) public_connections: Arc<Budget>,
-    /// Counts the application's connections. Shutdown swaps in a new counter, so that it can wait for the existing connections only.
+    /// Counts the local application's outbound connections. Shutdown swaps in a new counter, so that it can wait for only the connections
+    /// that already exist.
     pub(crate) application_connections: ArcSwap<Budget>,
     sources: Arc<Sources>,
 }

@@ -60,8 +60,8 @@ pub(crate) async fn serve(
     let authorizers = plan.authorizers.clone();
     // A connection may outlive many updates, so retain its chain only if the access log needs it.
     let logged = chain.log().is_some().then_some(chain);
-    // Rechecks the connection after a configuration update. The application's outbound connections stay open if their listener is removed
-    // or changes its protocol.
+    // This closure rechecks the connection after a configuration update. The application's outbound connections stay open even if their
+    // listener is removed or changes its protocol.
     let is_allowed = || {
         let snapshot = shared.snapshot.load();
         let Some(chain) = client.chain(&snapshot) else {

@@ -1,5 +1,5 @@
-//! Avoids polling rarely ready futures on every read. A task polls all its futures on each wakeup, and polling a channel takes a
-//! lock.
+//! Polls a future only after its own waker has fired. A task normally polls all its futures on every wakeup, which is wasteful for a
+//! channel that is rarely ready, because polling it takes a lock.
 
 use std::{
     future::poll_fn,

@@ -300,8 +300,8 @@ impl<'a> Bindings<'a> {
             && self.rejection(route).is_none()
     }
 
-    /// Returns a server name that several routes claim on a TCP listener, or across the passthrough and terminating listeners of its
-    /// port.
+    /// Returns an SNI name that more than one route claims on this TCP listener. If the port has both a passthrough and a TLS-terminating
+    /// listener, the routes of both count.
     fn contested_name(
         &self,
         name: &str,

@@ -76,8 +76,8 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     Some(out)
 }
 
-/// Like [`merged`], for the HTTP API. A transparent proxy also lists the upstreams that have overrides. The `*` upstream is listed only if
-/// it has settings.
+/// Like [`merged`], but in the form that the HTTP API shows. For a transparent proxy, the result also lists each upstream that has an
+/// override. The `*` upstream is listed only if it has settings.
 pub fn displayed(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     let mut out = merged(view, service)?;
     if out.proxy.as_ref().is_none_or(|proxy| proxy.mode != "transparent") {

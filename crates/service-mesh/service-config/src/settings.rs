@@ -22,11 +22,11 @@ pub fn overlay(base: &mut Map<String, Json>, more: Map<String, Json>) {
 /// The only `proxy-defaults` `Config` key that the Raft state machine reads. The state machine recognizes only this exact spelling.
 pub(crate) const PROTOCOL: &str = "protocol";
 
-/// If a proxy-defaults `Config` spells its protocol key differently, such as `Protocol`, returns a copy that also has `protocol`. Returns
-/// `None` otherwise.
+/// If a proxy-defaults `Config` spells its protocol key differently, such as `Protocol`, returns a copy that also has the key `protocol`.
+/// Returns `None` otherwise.
 ///
-/// The state machine reads only `protocol`, and uses it to decide which entries to accept. Adding the key before the Raft proposal lets
-/// every release apply the log identically.
+/// The Raft state machine recognizes only `protocol`, and uses it to decide which config entries to accept. The key is added before the
+/// Raft proposal, not at apply time, so that every release applies the log identically.
 pub fn with_protocol_alias(config: &Opaque) -> Option<Opaque> {
     let mut settings = Settings::new(Some(config));
     let protocol = settings.get(PROTOCOL)?.clone();

@@ -143,8 +143,8 @@ impl<'a> View<'a> {
     pub fn defaults(&self, service: &str) -> Option<&'a ServiceDefaults> {
         body!(self, ServiceDefaults, service)
     }
-    /// Returns the ports on which a service accepts plaintext, each with whether intentions apply to that traffic. The caller must still
-    /// check that the proxy is transparent and that the `mesh` entry permits plaintext.
+    /// Returns the ports on which a service accepts plaintext. A port's value is true if intentions apply to its plaintext traffic. The
+    /// caller must still check that the proxy is transparent and that the `mesh` entry permits plaintext.
     pub fn plaintext_ports(&self, service: &str, default_port: Option<u16>) -> BTreeMap<u16, bool> {
         let own = self.defaults(service);
         let modes = [own.map(|d| &d.mutual_tls_mode), self.proxy_defaults().map(|d| &d.mutual_tls_mode)];

@@ -49,8 +49,8 @@ pub trait Agent: Send + Sync + 'static {
     /// Returns a receiver whose value is true if any server's default intention policy is deny. Every agent then denies by default.
     fn strict(&self) -> watch::Receiver<bool>;
 
-    /// Whether the proxy is registered and readable by the token. This is a consistent read of the catalog, and also covers registrations
-    /// that this agent has not synced yet.
+    /// Whether the proxy is registered and the token may read it. It uses a consistent read of the catalog, and also counts local
+    /// registrations that this agent has not yet synced there.
     fn is_registered<'a>(
         &'a self,
         token: &'a SecretToken,

@@ -16,10 +16,10 @@ const INPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between rebuilds, which batches changes.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// A proxy's subscriptions to its inputs. Each is paired with its start time, which is cleared once its first result has arrived.
+/// A proxy's subscriptions to its inputs. Each carries its start time for as long as it is waiting for its first result.
 ///
-/// Start times are cleared only just before the configuration is built. A result that arrives during a build counts as missing for that
-/// build, and triggers the next one.
+/// Start times are cleared only just before the configuration is built. A result that arrives during a build therefore counts as missing
+/// for that build, and triggers the next one.
 #[derive(Default)]
 struct Subscriptions(HashMap<Arc<Input>, (Subscription, Option<Instant>)>);
 
@@ -34,8 +34,8 @@ impl Subscriptions {
         self.0.get(input)?.0.answer()
     }
 
-    /// While the leaf certificate `input` is pending, returns the same service's earlier leaf to use instead.
-    /// This happens when its host names change.
+    /// While the leaf certificate `input` is still being issued, returns an earlier leaf of the same service to use meanwhile. There is one
+    /// if the certificate's host names have changed.
     fn previous_leaf(&self, input: &Input) -> Option<&Input> {
         let Input::Leaf { tenancy, service, .. } = input else { return None };
         let same_identity = |other: &&Input| matches!(other, Input::Leaf { tenancy: t, service: s, .. } if t == tenancy && s == service);
@@ -56,7 +56,7 @@ impl Subscriptions {
         self.0.values().filter_map(|(_, since)| *since)
     }
 
-    /// The earliest future time at which the wait for a watch's first value times out, if any.
+    /// Returns the next deadline among the watches that are still waiting for their first value.
     fn awaited(&self) -> Option<Instant> {
         let now = Instant::now();
         self.missing().map(|since| since + INPUT_TIMEOUT).filter(|end| *end > now).min()

@@ -136,7 +136,8 @@ impl Xds {
                 && (version != known || over)
             {
                 let body = format.map_or_else(|| to_json(resources), |format| plans(resources, format));
-                // Keep the watches running only if the caller sent a version. A caller without a version may never poll again.
+                // Keep the watches running for the next poll only if the request named a known configuration version. A caller that named
+                // none may never poll again.
                 if !known.is_empty() {
                     snapshot.linger();
                 }

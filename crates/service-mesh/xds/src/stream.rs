@@ -35,8 +35,8 @@ enum Protocol {
 }
 
 impl Protocol {
-    /// Handles a request, or returns `None` if this stream does not serve its type. For example, the built-in proxy requests Envoy clusters
-    /// only to detect an older agent.
+    /// Handles a discovery request, or returns `None` if this stream does not serve its resource type. That is normal for the built-in
+    /// proxy, which requests Envoy clusters only to detect an older agent.
     fn handle(&mut self, type_url: &str, request: Request) -> Option<RequestOutcome> {
         match self {
             Self::Envoy(session) => Some(session.handle_request(Kind::of_url(type_url)?, request)),

@@ -46,7 +46,8 @@ const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the watches of a polling proxy outlive a response, so that its next request finds them running.
 const LINGER: Duration = Duration::from_secs(5);
-/// Maximum number of finished polls whose watches are kept for `LINGER`. Beyond that, a poll's watches stop as soon as it ends.
+/// Maximum number of finished HTTP polls whose watches keep running for `LINGER`, for reuse by the next poll. Beyond that, a poll's watches
+/// stop as soon as it ends.
 const LINGERING_MAX: usize = 16_384;
 
 /// The key of a shared watch. It includes the token because results are filtered by ACLs.

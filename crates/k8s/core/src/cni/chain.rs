@@ -84,7 +84,7 @@ impl Chain {
         self.plugins.iter().filter(|plugin| !plugin.is_ours()).map(|plugin| plugin.binary.as_str())
     }
 
-    /// Returns the name of the network's drop-in plugin directory, or `None` if the file itself lists another plugin.
+    /// Returns the name of the network's drop-in plugin directory. Returns `None` if the configuration file lists any plugin but ours.
     pub fn directory(&self) -> Option<&str> {
         self.name.as_deref().filter(|name| is_identifier(name) && self.others().next().is_none())
     }

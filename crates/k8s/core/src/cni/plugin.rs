@@ -70,7 +70,7 @@ pub enum Action {
     Nothing,
     /// Print the value to standard output.
     Print(Value),
-    /// Notify the agent of the new pod, and print this result.
+    /// Notify the CNI node agent of the new pod, then print this CNI result.
     Announce(Value),
     /// Ask the CNI node agent whether the pod's redirection rules are intact.
     Verify {

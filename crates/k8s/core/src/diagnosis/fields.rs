@@ -22,7 +22,7 @@ pub(super) fn changed(pod: &Pod, is_redirected: &dyn Fn(u16) -> bool) -> Vec<Fin
     fields.qos_class();
     fields.operating_system();
     if let Some(redirect) = &settings.redirect {
-        // If the annotation is set, the user has chosen the start order explicitly.
+        // Do not warn about the start order if the user has chosen it explicitly with this annotation.
         if Annotations(pod.metadata.annotations.as_ref()).text(BEFORE_INIT).is_none() {
             fields.waiting_init_containers();
         }

@@ -32,7 +32,8 @@ struct Policy<'a> {
 pub(super) struct Policies<'a> {
     snapshot: &'a Snapshot,
     all: BTreeMap<&'a Key, Policy<'a>>,
-    /// The oldest policy, by Service and port name. An empty port name means that the policy targets the whole Service.
+    /// The BackendTLSPolicy that applies to each Service and port name. The oldest policy wins. An empty port name stands for the whole
+    /// Service.
     targets: BTreeMap<(Key, String), &'a Key>,
     /// For each Service, the Gateways that have a route to it.
     users: BTreeMap<Key, BTreeSet<Key>>,

@@ -53,7 +53,7 @@ impl External {
         matches!(self.policy, Some((_, None)))
     }
 
-    /// Builds the `ExternalServices` item. A BackendTLSPolicy does not apply to TLS passthrough.
+    /// Builds this backend's element of the route entry's `ExternalServices`. With TLS passthrough, any BackendTLSPolicy is ignored.
     pub(super) fn item(&self, name: &str, is_passthrough: bool) -> ExternalService {
         if self.is_unresolved || self.has_invalid_policy() && !is_passthrough {
             return failing::unresolved(name);

@@ -33,7 +33,8 @@ pub(super) struct Certificate<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    /// Resolves a certificate reference of the object `from`. `location` distinguishes it from the gateway's other references.
+    /// Resolves a certificate reference of the object `from`. `location` says where the reference appears, to distinguish it from the
+    /// gateway's other certificate references.
     pub(super) fn read(
         snapshot: &'a Snapshot,
         grants: &Grants<'_>,

@@ -182,8 +182,8 @@ impl<'a> Desired<'a> {
             && owners.any(is_active_owner)
     }
 
-    /// Orders the changes. Config entries come before Kubernetes objects, because an entry can revoke access.
-    /// Entries are written before any are deleted.
+    /// Returns all changes in the order in which to apply them. Config entries come before Kubernetes objects, because an entry can revoke
+    /// access. Entry writes come before entry deletions.
     pub(super) fn changes(mut self, deletions: Vec<Change>) -> Vec<Change> {
         let mut changes = std::mem::take(&mut self.writes);
         changes.extend(deletions);

@@ -149,7 +149,8 @@ fn report(
     let ignored = invalid
         .map(|_| Problem::new("Accepted", format!("{DETECT_MISDIRECTED} is ignored: use true or false")));
     let mut status = statuses.with_conditions(class, &[Condition::accepted(config.err(), ignored.as_ref())]);
-    // Set `supportedFeatures` only if ListenerSets are served. Earlier Gateway API releases drop the field or give it another type.
+    // Whether to keep the existing route and policy statuses for this Gateway. True if the Gateway or its class is malformed, or if another
+    // Helm release serves the Gateway.
     if snapshot.served.contains(&Kind::ListenerSet) {
         let names = features::supported(config.is_ok_and(|config| config.detects_misdirected_requests));
         status.supported_features =

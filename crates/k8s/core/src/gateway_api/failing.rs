@@ -3,8 +3,8 @@
 use super::keys::Kind;
 use types::entry::{DirectResponse, EntryBody, ExternalService, HttpRule, IntentionPermission, TcpService};
 
-/// The name of the external service that receives the traffic share of invalid backends. It cannot collide with other external service
-/// names, which all contain dots.
+/// The name of the placeholder external service that stands in for invalid backends. It cannot collide with real external service names,
+/// which all contain dots.
 pub(super) const INVALID: &str = "invalid_backend";
 
 /// The status for requests that have no valid backend. For 503, gRPC clients get the status `UNAVAILABLE`.

@@ -339,13 +339,14 @@ impl<'a> Filters<'a> {
         self.timeouts.request_timeout.get_or_insert(NO_TIMEOUT);
     }
 
-    /// Adds a placeholder header condition to `original` for each one that the filters add,
-    /// so that they count towards the match's precedence.
+    /// Adds to the match `original` one placeholder for each header condition that the filters add. This makes those conditions count
+    /// towards the match's precedence.
     pub(super) fn rank(&self, original: &mut HttpMatch) {
         original.headers.extend(self.without_headers.iter().map(|_| HttpNamedMatch::default()));
     }
 
-    /// Builds a rule without `Services` for `matched`, one of the config entry matches generated from the Gateway API match `spec`.
+    /// Builds a rule for `matched`, leaving `Services` empty. `matched` is one of the config entry matches generated from the Gateway API
+    /// match `spec`.
     pub(super) fn rule(&self, spec: &MatchSpec, mut matched: HttpMatch) -> Result<HttpRule, String> {
         let mut filters = self.request.clone();
         if self.timeouts != RouteTimeoutFilter::default() {

@@ -78,7 +78,7 @@ impl Gateway<'_> {
         let first = group[0];
         let protocol = first.entry_protocol();
         let certificates = group.iter().flat_map(|listener| &listener.certificates);
-        // If no certificate is mounted yet, keep them all, because a port without certificates would serve plaintext.
+        // Use only mounted certificates. If none is mounted yet, keep them all, because a port without certificates would serve plaintext.
         let has_mounted = certificates.clone().any(|certificate| certificate.is_mounted);
         let certificates = certificates.filter(|certificate| certificate.is_mounted || !has_mounted);
         let certificates = certificates.map(|certificate| self.reference(certificate)).collect();
@@ -92,8 +92,8 @@ impl Gateway<'_> {
         }
     }
 
-    /// Builds an extra listener without routes for each hostname.
-    /// The gateway uses these to check a request's host against the connection's SNI.
+    /// Builds one extra listener, without routes, for each hostname in `group`. The gateway uses these listeners to check that a request's
+    /// host matches the connection's SNI.
     fn by_hostname(&self, group: &[&Listener<'_>], desired: &Desired<'_>) -> Vec<ApiGatewayListener> {
         let is_enabled = self.config.as_ref().is_ok_and(|config| config.detects_misdirected_requests);
         if !is_enabled || group.len() < 2 || group[0].spec.protocol != Protocol::Https {

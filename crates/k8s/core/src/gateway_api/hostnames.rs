@@ -31,7 +31,7 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// Creates the scope of `pattern`, excluding any more specific hostname among the port's `listeners`.
+    /// Returns the set of hosts that match `pattern` but no more specific hostname in `listeners`, the listeners on the same port.
     pub(super) fn new<'a>(pattern: &str, listeners: impl Iterator<Item = &'a str>) -> Self {
         let narrower = listeners.filter(|other| *other != pattern && covers(pattern, other));
         Self { pattern: pattern.to_owned(), excluded: narrower.map(str::to_owned).collect() }

@@ -94,8 +94,8 @@ pub(super) fn merge<'a>(
     merged
 }
 
-/// Returns a problem if a ListenerSet's `listener` would take traffic from the Gateway's listener `other` by having a more specific
-/// hostname or certificate. This is allowed only if the ListenerSet's namespace may attach routes to `other`.
+/// Returns a problem if a ListenerSet's `listener` would take traffic from `other`, a listener of the Gateway, through a more specific
+/// hostname or certificate. There is no problem if the ListenerSet's namespace may attach routes to `other` anyway.
 fn takeover(snapshot: &Snapshot, listener: &Listener<'_>, other: &Listener<'_>) -> Option<Problem> {
     if !other.is_declared_by_gateway()
         || other.route_kind.is_none()
@@ -122,7 +122,7 @@ impl ListenerSet<'_> {
         self.is_allowed && self.object.content::<ListenerSetSpec>().is_err()
     }
 
-    /// Sets the status, and returns whether the ListenerSet is accepted. `all` are the listeners of its Gateway.
+    /// Sets the ListenerSet's status, and returns whether it is accepted. `all` holds every listener of the parent Gateway.
     pub(super) fn report(
         &self,
         all: &[Listener<'_>],

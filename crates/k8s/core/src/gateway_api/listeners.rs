@@ -29,7 +29,7 @@ pub(super) fn has_external_entries(gateway: &Object) -> bool {
     gateway.metadata.annotation(EXTERNAL_ENTRIES) == Some("true")
 }
 
-/// A config entry listener that routes attach to. It serves all Gateway listeners that share a port and TLS mode.
+/// A listener of the `api-gateway` config entry. It stands for all the Gateway's listeners that share a port and TLS mode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Section {
     pub(super) port: u16,
@@ -42,7 +42,7 @@ impl Section {
         Self { port, terminates_tls_routes: false }
     }
 
-    /// Returns the section's identifier, used in entry names.
+    /// Returns this listener's identifier for use in config entry names, such as `443` or `443-terminate`.
     pub(super) fn id(self) -> String {
         format!("{}{}", self.port, if self.terminates_tls_routes { "-terminate" } else { "" })
     }
@@ -342,7 +342,7 @@ impl<'a> Listener<'a> {
         pending: Option<&Problem>,
         statuses: &Statuses<'_>,
     ) -> ListenerStatus {
-        // The Gateway API defines additional condition reasons for the listeners of a ListenerSet.
+        // For a listener of a ListenerSet, the Gateway API lets `Programmed` carry the conflict's own reason instead of `Invalid`.
         let conflict = self.conflict.clone().filter(|_| !self.is_declared_by_gateway());
         let invalid =
             conflict.or_else(|| self.problem().map(|problem| Problem::new("Invalid", &*problem.message)));

@@ -14,7 +14,8 @@ pub(super) fn digest(value: &Value) -> String {
     types::text::hex(&Sha256::digest(value.to_string())[..8])
 }
 
-/// Serializes an object and annotates it with its digest. The digest lets a later comparison detect that a desired field was removed.
+/// Serializes an object and annotates it with its digest. The digest changes when a field is dropped from the desired object, which
+/// comparing only the desired fields would miss.
 pub(super) fn of(mut object: impl Serialize + Metadata<Ty = ObjectMeta>) -> Value {
     let digest = digest(&without_type(json!(object)));
     object.metadata_mut().annotations.get_or_insert_default().insert(DIGEST_ANNOTATION.to_owned(), digest);

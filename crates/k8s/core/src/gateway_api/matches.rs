@@ -102,7 +102,8 @@ fn grpc_paths(match_type: &MatchType, service: &str, method: &str) -> Result<(Ve
         (MatchType::Regex, ..) => ("regex", format!("/{}/{}", segment(service), segment(method))),
         (MatchType::Other(other), ..) => return Err(format!("method match type {other:?} is not supported")),
     };
-    // Choose the path that determines precedence. The Gateway API ranks by service length first, so a match without a service ranks last.
+    // Choose a stand-in path by which to rank this match. The Gateway API ranks gRPC matches by the length of the service name first, so a
+    // match without a service ranks last.
     let ranked = match (path.0, service, method) {
         ("regex", "", _) => ("regex", "/".to_owned()),
         ("regex", _, "") => ("regex", format!("/{service}")),

@@ -92,8 +92,8 @@ impl<'a> Membership<'a> {
         self.release.mesh_namespaces.injects(namespace, label, annotation)
     }
 
-    /// Whether the endpoint's pod, if any, is known.
-    /// The EndpointSlice watch may be ahead of the pod watch, and an unknown pod may be in the mesh.
+    /// Whether the endpoint is not a pod, or is a pod that the pod watch has delivered. The EndpointSlice watch may run ahead of the pod
+    /// watch, and a pod not yet seen may be in the mesh.
     fn is_identified(&self, endpoint: &Endpoint) -> bool {
         !endpoint.is_pod || self.pods_at(endpoint.address).next().is_some()
     }
@@ -214,7 +214,8 @@ impl<'a> Membership<'a> {
         self.endpoints(key).into_iter().find_map(|(slice, endpoint)| {
             let target = slice.target(&port.name)?;
             let pod = self.pods_at(endpoint.address).find(|pod| pod.other_ports.contains(&target))?;
-            // The catalog has the Service's port number only if a transparent proxy can dial the Service. Otherwise use the target port.
+            // The catalog lists the port under the Kubernetes Service's port number only if a transparent proxy can dial that Service.
+            // Otherwise it uses the target port.
             let is_dialed = pod.is_transparent && cluster_ips(service).any(|address| address.is_ipv4());
             Some(if is_dialed { number } else { target.into() })
         })

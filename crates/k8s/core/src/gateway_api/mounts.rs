@@ -1,7 +1,7 @@
 //! Assigns a volume to each certificate of a Gateway, and tracks whether all serving pods mount it.
 //!
-//! The config entry references a new certificate only after the rollout completes. The entry also applies to the old pods, which lack the
-//! volume, and a missing certificate file would close the port for all its hostnames.
+//! The `api-gateway` config entry refers to a new certificate only after the rollout completes. Until then the old pods, which lack the
+//! volume, use the same entry, and a missing certificate file would close the port for all its hostnames.
 
 use super::{
     certificates::Certificate, manifest::digest, object::Object, pod::CERTIFICATE_VOLUME,
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Deployment annotation with the IDs of the mounted certificates. During a rollout it is the only record of what the old pods mount.
 const MOUNTED: &str = "gateway.consul.hashicorp.com/mounted-certificates";
-/// Deployment annotation with `REFERENCE=ID` for each certificate whose ID is not the digest of its reference.
+/// The Deployment annotation that lists certificates whose ID differs from the digest of their reference, as `REFERENCE=ID` pairs.
 const RENAMED: &str = "gateway.consul.hashicorp.com/renamed-certificates";
 
 /// A certificate, and the name of its Secret in the pods' namespace.

@@ -34,7 +34,7 @@ impl Port {
 pub(super) struct Order {
     /// The gateway ports whose `http-route` rules are ordered by an explicit `Priority`.
     prioritized: BTreeSet<Port>,
-    /// The ports whose listener is written with `RoutePriorities`.
+    /// The ports whose listener has `RoutePriorities` set in the `api-gateway` entry.
     enabled: BTreeSet<Port>,
     /// The rules of the ports without priorities, by virtual host.
     rules: BTreeMap<(Port, String), Vec<Ranked>>,
@@ -59,7 +59,8 @@ impl Order {
                 if rule.priority != 0 { &mut with } else { &mut without }.insert(port);
             }
         }
-        // Enable `RoutePriorities` on a port only after all its stored routes have priorities, so that the rule order changes atomically.
+        // Enable `RoutePriorities` on a listener only after all its stored routes have priorities, so that its rule order changes
+        // atomically.
         let enabled: BTreeSet<_> = with.difference(&without).chain(&flagged).cloned().collect();
         prioritized.extend(with.into_iter().chain(flagged));
         Self { prioritized, enabled, rules: BTreeMap::new() }

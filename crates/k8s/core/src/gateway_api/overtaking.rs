@@ -1,8 +1,10 @@
 //! Detects whether a rule of a virtual host is shadowed by an earlier rule of lower precedence.
 //!
-//! Comparing all pairs is quadratic. Instead, the search picks one inverted pair. If no request matches both rules, the hostname, the
-//! path or a header separates them, and all other rules are partitioned by that field. This takes O(n log n) per field and level of
-//! nested prefixes. Rules that differ only in the case of their paths, or in a repeated header, are still compared pairwise.
+//! Comparing all pairs would be quadratic. Instead, the search picks one pair whose later rule has the higher precedence. If no request
+//! matches both rules, they must differ in hostname, path or a header. The search then partitions all rules by that field.
+//!
+//! This takes O(n log n) per field and level of nested prefixes. Rules that differ only in the case of their paths, or in a repeated
+//! header, are still compared pairwise.
 
 use super::hostnames::Scope;
 use mesh::Precedence;
@@ -14,7 +16,7 @@ const END: u8 = 0xff;
 
 /// A route rule of a virtual host, with the data that determines its precedence.
 pub(super) struct Ranked {
-    /// The entry name and the rule's position in the entry, used as the tie-breaker.
+    /// The config entry's name and the rule's position in that entry. They break ties between rules of equal precedence.
     pub(super) place: (Rc<str>, usize),
     pub(super) scope: Rc<Scope>,
     pub(super) matched: HttpMatch,
@@ -56,7 +58,7 @@ fn includes(outer: &HttpPathMatch, inner: &HttpPathMatch) -> bool {
         .is_some_and(|found| if ignores_case { found.eq_ignore_ascii_case(wanted) } else { found == wanted })
 }
 
-/// Whether the default order, without priorities, would send some request to the wrong rule.
+/// Whether Consul's default rule order, which uses no priorities, would send any request to the wrong rule.
 pub(super) fn is_misordered(rules: &mut [Ranked]) -> bool {
     sort_as_entries(rules);
     search(rules).0
@@ -143,7 +145,8 @@ impl Pairs {
         })
     }
 
-    /// Partitions the pairs by `field`. Drops the pairs whose rules cannot overlap in that field. Every other pair is in exactly one part.
+    /// Splits this set of rule pairs into disjoint groups by the value of `field`. Pairs whose two rules cannot overlap in that field are
+    /// dropped.
     fn partition(&self, rules: &[Ranked], field: Field<'_>) -> Vec<Self> {
         let [earlier, later] = [&self.earlier, &self.later].map(|side| {
             let mut groups = BTreeMap::<_, Vec<_>>::new();
@@ -179,7 +182,8 @@ impl Pairs {
         out
     }
 
-    /// Splits the set in two: pairs whose earlier rule is not `one`, and pairs of `one` with a later rule that it may overlap.
+    /// Splits the set of rule pairs in two. The first part has the pairs whose earlier rule is not `one`. The second pairs `one` with each
+    /// later rule that it may overlap.
     fn split_off(mut self, rules: &[Ranked], one: usize) -> [Self; 2] {
         let later = self.later.iter().copied().filter(|i| rules[one].may_overlap(&rules[*i])).collect();
         self.earlier.retain(|i| *i != one);
@@ -195,7 +199,8 @@ mod tests {
 
     const LISTENERS: [&str; 2] = ["", "*.b.test"];
 
-    /// Builds a rule. `has_method` raises its rank without changing its position in the default order.
+    /// Builds a test rule. `has_method` adds a method match, which raises the rule's Gateway API precedence but not its position in
+    /// Consul's default order.
     fn rule(number: usize, hostname: &str, matched: &Value, has_method: bool) -> Ranked {
         let matched: HttpMatch = as_in_entry(matched).unwrap();
         let original = HttpMatch { method: if has_method { "GET" } else { "" }.into(), ..matched.clone() };
@@ -212,7 +217,8 @@ mod tests {
         model::run(|mut random| {
             let hostnames = ["", "*.test", "*.a.test", "*.b.test", "*.c.b.test", "*.ab.test"];
             let mut rules = Vec::new();
-            // Remove each added rule that causes misordering, so that the search has to rule out many pairs instead of stopping early.
+            // Add random rules, and drop any that makes the list misordered. This forces the search to rule out many pairs instead of
+            // stopping early.
             for number in 0..40 {
                 let path = json!({
                     "Match": random.pick(&["exact", "exact", "exact", "prefix", "prefix", "prefix", "regex"]),
@@ -262,7 +268,7 @@ mod tests {
             sort_as_entries(&mut rules);
             let (is_misordered, visited) = search(&rules);
             assert!(!is_misordered, "shape {number}");
-            // The lower bound proves that the search went beyond its first pass, so the input has inverted pairs.
+            // The lower bound guards against a trivial input, for which the search would end after its first pass.
             assert!((2 * rules.len() + 1..=6 * rules.len()).contains(&visited), "shape {number}: {visited}");
         }
     }

@@ -101,7 +101,8 @@ impl<'a> Route<'a> {
         };
         let scopes = hosts.iter().map(|host| Rc::new(Scope::new(host, listeners())));
         let (exact, others): (Vec<_>, Vec<_>) = scopes.partition(|scope| scope.is_exact());
-        // An entry's `Hostnames` must be exact. Wildcards go into a second entry, as a header condition on every match.
+        // An `http-route` entry's `Hostnames` cannot hold wildcards. Wildcard hostnames go into a second entry, as a header condition on
+        // every match.
         let mut outcome = Ok(());
         for (name, scopes) in [(name.clone(), exact), (format!("{name}_any"), others)] {
             if !scopes.is_empty() {
@@ -178,7 +179,8 @@ impl<'a> Route<'a> {
         self.rules.externals.iter().map(|(name, external)| external.item(name, is_passthrough)).collect()
     }
 
-    /// Adds an `http-route`. If the servers rejected it, adds a fallback entry that every server version can store.
+    /// Adds an `http-route` entry to the desired state. If the servers have rejected that entry, adds a fallback that every server version
+    /// can store instead.
     fn write_or_close(
         &self,
         gateway: &Gateway<'_>,
@@ -191,7 +193,7 @@ impl<'a> Route<'a> {
         let Some(failure) = desired.failure(&key) else {
             return self.write(gateway, name, EntryBody::HttpRoute(Box::new(route)), desired);
         };
-        // Fail closed if the stored entry may lack an access restriction.
+        // Fail closed if the route restricts access and the stored entry has different rules, because those rules may lack the restriction.
         let stored =
             desired.snapshot.entries.get(&key).and_then(|stored| unordered(&key, entry::rules(stored)));
         let must_close =

@@ -89,7 +89,8 @@ pub(super) fn body(parts: &[&Part]) -> EntryBody {
     router(routes, if has_own { NOT_FOUND } else { 0 })
 }
 
-/// Returns the `stored` router with rules added that fail the requests of the rejected routes. `None` if no route is rejected.
+/// Returns the `stored` service-router with fail-closed rules prepended for each rejected Gateway API route. `None` if there are no such
+/// rules.
 pub(super) fn closed(parts: &[&Part], stored: Option<&ConfigEntry>) -> Option<EntryBody> {
     let rejected = parts.iter().filter(|part| part.rejected.is_some());
     let mut routes: Vec<_> = rejected.flat_map(|part| &part.routes).map(|(_, route)| route.clone()).collect();
@@ -148,7 +149,7 @@ fn destination(kind: Kind, mut rule: HttpRule) -> RouteDestination {
         to.splits = api_gateway::splitter(&rule).splits;
     }
     if invalid > 0 {
-        // A split cannot return a direct response, so fault injection aborts the traffic share of invalid backends.
+        // A split cannot return a direct response. Use fault injection to abort the share of requests that would go to invalid backends.
         let (status, percent) =
             (failing::status(kind), Some(Decimal((Decimal::HUNDRED.0 * invalid / total).max(1))));
         let abort = FaultAbort { status, percent, ..FaultAbort::default() };

@@ -113,8 +113,8 @@ fn refuse<'a>(
     references.map(|reference| (reference, Condition::refused(&problem))).collect()
 }
 
-/// Updates `status.parents` without reordering it.
-/// If each controller moved its own items to the end, they would rewrite the status forever.
+/// Updates a route's `status.parents`, keeping the order of its items. Controllers that each moved their own items to the end would rewrite
+/// the status forever.
 fn report(
     route: &Object,
     reports: Reports<'_>,

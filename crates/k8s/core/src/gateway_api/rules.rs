@@ -54,7 +54,7 @@ pub(super) struct Rule {
 }
 
 impl Rules {
-    /// Whether the route denies some requests, in which case an outdated stored entry may be too permissive.
+    /// Whether the route restricts access or is rejected. An outdated config entry for such a route may be too permissive.
     pub(super) fn is_guarded(&self) -> bool {
         self.rejected.is_some() || self.rules.iter().any(|rule| rule.entry.authenticates())
     }
@@ -225,7 +225,8 @@ impl Translator<'_, '_> {
         })
     }
 
-    /// Builds fail-closed rules, without `Services`, that match every request that the invalid `spec` may have been meant to match.
+    /// Builds fail-closed replacements for the invalid rule `spec`. They have no backends, and match every request that `spec` might have
+    /// been meant to match.
     fn failing_rules(&self, spec: &RuleSpec) -> Vec<Rule> {
         let may_ignore_case = self.may_ignore_case(spec);
         let mut rules = Vec::new();

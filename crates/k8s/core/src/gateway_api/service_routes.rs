@@ -65,8 +65,8 @@ fn cluster_ip(service: &Service) -> Option<&str> {
     service.spec.cluster_ips.iter().map(String::as_str).find(|address| address.contains('.'))
 }
 
-/// Leaves unchanged the `service-router` entries that a malformed route is attached to. The route's rules cannot be singled out, because a
-/// router does not record where its rules came from.
+/// Freezes the `service-router` entries that a malformed route is attached to. The whole entry is frozen, because a router does not record
+/// which route each of its rules came from.
 fn freeze_routers(route: &Object, desired: &mut Desired<'_>) {
     let ours = route.status.parents.iter().flatten().filter(|item| item.controller_name == CONTROLLER);
     for service in ours.filter_map(|item| parent_of(&route.key, &item.parent_ref)) {
@@ -93,8 +93,8 @@ pub(super) fn attach<'a>(desired: &mut Desired<'a>) -> Reports<'a> {
             else {
                 continue;
             };
-            // Reject a Service whose router already belongs to another Service.
-            // Without namespace mirroring, two Services can have the same mesh name.
+            // Reject the reference if another Kubernetes Service already owns this `service-router` entry. Without namespace mirroring, two
+            // Services can have the same mesh name.
             let rival = parents.get(&router_of(release, &service)).filter(|parent| parent.key != service);
             let outcome = match rival {
                 Some(rival) => Err(Problem::new("Conflicted", format!("{} has an older route", rival.key))),
@@ -177,7 +177,8 @@ impl<'a> Parent<'a> {
     fn serve(mut self, entry: EntryKey, desired: &mut Desired<'_>, reports: &mut Reports<'a>) {
         // If no pod is registered under the Service's name, requests routed to the service itself fail.
         if !desired.backends.membership.is_named(&self.key) {
-            // Reject routes only if the router is new. A service scaled to zero also leaves the catalog, but must keep its existing routes.
+            // Reject routes only if the `service-router` does not exist yet. A service that is scaled to zero is also missing from the
+            // catalog, but must keep its routes.
             let is_new = !desired.snapshot.entries.contains_key(&entry);
             let message =
                 format!("the mesh has no service {}: the Service's pods have other names", self.key.name);
@@ -253,7 +254,8 @@ impl<'a> Parent<'a> {
             let address = service.and_then(cluster_ip).filter(|_| self.has_own_route());
             return desired.entry(&self.key, &sources, with_address(router::body(&parts), address)).map(drop);
         };
-        // Fail closed: the stored entry may allow requests that a rejected filter should restrict.
+        // The write failed, so the old `service-router` is still in effect and may lack a new restriction. Add fail-closed rules to it for
+        // the rejected routes.
         match router::closed(&parts, stored) {
             Some(body) => {
                 let address = stored.and_then(|stored| Some(stored.meta.get(CLUSTER_IP_META)?.as_str()));

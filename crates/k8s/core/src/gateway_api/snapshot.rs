@@ -20,7 +20,7 @@ use types::entry::ConfigEntry;
 pub enum Instances {
     /// The service has instances, or a config entry sends its requests to another service.
     Found,
-    /// The service has no instances. Holds any other names under which the endpoint is registered.
+    /// The mesh service has no instances. The list holds other service names under which the backend's endpoint is registered.
     Missing(Vec<String>),
 }
 
@@ -37,9 +37,10 @@ pub struct Snapshot {
     pub entries: BTreeMap<EntryKey, ConfigEntry>,
     /// The pods and EndpointSlices, once they have been listed.
     pub endpoints: Option<Endpoints>,
-    /// For each name in an earlier plan's `unread_names`, whether the mesh has a config entry or instance with that name.
+    /// The results of the lookups that an earlier plan requested in `unread_names`: whether the mesh has a config entry or instance with
+    /// each name.
     pub mesh_names: BTreeMap<MeshName, bool>,
-    /// The catalog lookup result for each item in an earlier plan's `unread_instances`.
+    /// The results of the catalog lookups that an earlier plan requested in `unread_instances`, by mesh service and endpoint address.
     pub instances: BTreeMap<(MeshName, IpAddr), Instances>,
     /// The error message for each object or config entry whose last write failed.
     pub failures: BTreeMap<Target, String>,

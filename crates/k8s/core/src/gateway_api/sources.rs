@@ -16,7 +16,7 @@ use types::{
     record::Map,
 };
 
-/// The kinds of source objects that a config entry requires in order to exist.
+/// The kinds of Kubernetes objects without which a config entry that was translated from them must not exist.
 const REQUIRED: [Kind; 8] = [
     Kind::Service,
     Kind::GatewayClassConfig,
@@ -56,7 +56,8 @@ pub(super) enum Hold {
     Closed,
 }
 
-/// Decides whether stored entries must be preserved. An entry is always preserved while the state of a relevant CRD is unknown.
+/// Decides whether a stored config entry must be kept although the Kubernetes objects that it came from are missing or malformed. An entry
+/// is always kept while the state of a relevant CRD is unknown.
 pub(super) struct Sources<'a> {
     snapshot: &'a Snapshot,
     /// The kinds whose CustomResourceDefinition the planner needed to inspect, but which the snapshot does not include.
@@ -77,15 +78,16 @@ impl<'a> Sources<'a> {
         self.holds.contains_key(key)
     }
 
-    /// Returns the strictest `Hold` among an entry's source objects, or `None` if a source object was deleted.
+    /// Returns how to preserve an entry that was translated from malformed objects: the strictest `Hold` among those objects. `None` if
+    /// none is malformed, or if one of the entry's source objects was deleted.
     pub(super) fn hold_on(&self, entry: &ConfigEntry) -> Option<Hold> {
         let keys = || REQUIRED.into_iter().filter_map(|kind| Some(recorded(entry, kind)?.0));
         let hold = keys().filter_map(|key| self.holds.get(&key).copied()).max();
         hold.filter(|_| !keys().any(|key| self.is_missing(&key)))
     }
 
-    /// Whether the CRD of `kind` may have been deleted since the time `created`.
-    /// Without a time, returns whether the CRD may be missing now.
+    /// Whether the CRD of `kind` may have been deleted since the time `created`. If `created` is `None`, returns whether the CRD may be
+    /// missing now.
     fn is_lost(&mut self, kind: Kind, created: Option<&str>) -> bool {
         if !self.snapshot.served.contains(&kind) {
             return true;
@@ -128,7 +130,7 @@ impl<'a> Sources<'a> {
         }
         missing.retain(|(key, _)| self.is_missing(key));
         if missing.is_empty() {
-            // If the GatewayPolicy CRD was deleted, the stored entry is the only record that its listeners require a JWT.
+            // Keep the entry if the GatewayPolicy CRD was deleted, because it is then the only record that its listeners require a JWT.
             return self.drops_jwt(entry, &[]);
         }
         missing.iter().all(|(key, created)| self.is_lost(key.kind, Some(created)))
@@ -158,7 +160,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Whether `new` lacks a JWT requirement or access rule of `stored` because the GatewayPolicy CRD was deleted.
+    /// Whether the `new` listeners lack a JWT requirement or access rule that `stored` has, and the cause is a deleted GatewayPolicy CRD.
     pub(super) fn drops_jwt(&mut self, stored: &ConfigEntry, new: &[ApiGatewayListener]) -> bool {
         let is_dropped = |old: &ApiGatewayListener| {
             let remaining = new.iter().find(|new| new.name == old.name).map(guards).unwrap_or_default();

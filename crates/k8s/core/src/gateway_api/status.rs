@@ -28,7 +28,7 @@ impl Problem {
         Self { is_malformed: true, ..Self::new(reason, message) }
     }
 
-    /// Returns a copy with a different reason, for use in another condition.
+    /// Returns a copy of this problem with a different reason, for reporting it in another status condition.
     pub(super) fn with_reason(&self, reason: &'static str) -> Self {
         Self { reason, ..self.clone() }
     }
@@ -63,8 +63,8 @@ impl Condition {
         ]
     }
 
-    /// Builds the `Accepted` condition. It is false if `refused` is set.
-    /// Otherwise it is true, with the reason and message of `in_part`, if any.
+    /// Builds the `Accepted` condition, which is false if `refused` is set. `in_part` is a problem that affects only part of the object. It
+    /// leaves the condition true, but sets its reason and message.
     pub(super) fn accepted(refused: Option<&Problem>, in_part: Option<&Problem>) -> Self {
         match (refused, in_part) {
             (None, Some(problem)) => Self::new("Accepted", true, problem.reason, &problem.message),

@@ -190,8 +190,8 @@ impl Workload<'_> {
         }
     }
 
-    /// Adds the Service to the desired state, and returns the static address that the Gateway requests. If the address is unusable, the
-    /// Service is left unchanged and keeps its current address.
+    /// Adds the Gateway's Service to the desired state. Returns the static address that the Gateway requests, if any. If that address is
+    /// unusable, the existing Service is left unchanged.
     fn add_service(
         &self,
         existing: Option<&built_in::Service>,

@@ -26,7 +26,8 @@ pub(super) struct Adapted {
 }
 
 impl Adapted {
-    /// Reads the record from the sidecar's environment. Returns `None` for a pod injected by an older release.
+    /// Reads what the injector changed in the application containers, which it recorded in an environment variable. Returns `None` for a
+    /// pod injected by an older release.
     pub(super) fn read(spec: &PodSpec) -> Option<Self> {
         serde_json::from_str(containers(spec).find_map(|container| variable(container, ADAPTED_VARIABLE))?)
             .ok()

@@ -29,8 +29,8 @@ pub fn is_copy(pod: &Pod) -> bool {
     gates.any(|gate| gate.condition_type == key(GATE))
 }
 
-/// Restores the labels that a debug copy needs to be registered. Returns `None` if the pod is not a copy. A readiness gate keeps the copy
-/// unready, because `kubectl debug` intends it to get no traffic.
+/// Restores the labels that a `kubectl debug` copy of a mesh pod needs to be registered. Returns `None` if the pod is not such a copy. A
+/// readiness gate keeps the copy unready, because it is not meant to receive traffic.
 ///
 /// # Errors
 /// The copy also lacks the annotations that its registration is built from.

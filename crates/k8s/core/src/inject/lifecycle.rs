@@ -129,7 +129,7 @@ impl Lifecycle {
         if self.settings.native && self.first { 0 } else { spec.init_containers.as_ref().map_or(0, Vec::len) }
     }
 
-    /// Returns the initial record, with no containers adapted.
+    /// Returns the initial record of the injector's changes to application containers, in which no container has been adapted yet.
     pub(super) fn unadapted(&self) -> Adapted {
         let extension = if self.keeps_grace_period { 0 } else { self.delay };
         Adapted { delay: self.delay, extension, ..Adapted::default() }
@@ -169,7 +169,7 @@ impl Lifecycle {
         delay_shutdown(sidecar, self.delay);
         if lifecycle.startup_grace_seconds > 0 {
             // Wait for the proxy in a `postStart` hook, because the kubelet starts the next container only when the hook returns. The hook
-            // ignores failure, which would restart the sidecar.
+            // always succeeds, because a failed hook would restart the sidecar.
             let script = "curl -s -o /dev/null --noproxy '*' --retry \"$1\" --retry-delay 1 --retry-connrefused \
                           --retry-max-time \"$1\" --max-time \"$1\" \"$2\" || true";
             let seconds = lifecycle.startup_grace_seconds.to_string();
@@ -229,8 +229,8 @@ fn shutdown_grace(reader: &Reader<'_>, chart: u32, native: bool) -> Result<u32, 
     Ok(seconds)
 }
 
-/// Whether the pod was created directly, with neither an owner nor `generateName`. Users reapply the manifests of such pods, which fails if
-/// injection has changed an immutable field.
+/// Whether the pod was created directly, with neither an owner nor `generateName`. Users rerun `kubectl apply` on such pods, and that fails
+/// if injection has changed an immutable field.
 fn is_bare(reader: &Reader<'_>) -> bool {
     let metadata = &reader.target.pod.metadata;
     metadata.generate_name.is_none() && metadata.owner_references.as_ref().is_none_or(Vec::is_empty)

@@ -45,16 +45,17 @@ pub(super) struct Exposed {
 /// The listeners that rewritten probes need.
 #[derive(Debug, Default)]
 pub(super) struct Listeners {
-    /// Envoy's listeners, which forward gRPC probes.
+    /// The exposed paths through which Envoy forwards gRPC probes.
     pub(super) exposed: Vec<Exposed>,
-    /// The sidecar's listeners, which run all probes other than gRPC.
+    /// The probes that the sidecar runs on the kubelet's behalf, each behind its own listener. gRPC probes are not among them.
     pub(super) probes: Vec<probe::Probe>,
 }
 
 /// The containers whose probes are rewritten in one admission.
 pub(super) struct Batch<'a> {
     pub(super) names: &'a BTreeSet<String>,
-    /// The listener port offset for the first of these containers. Earlier invocations of the webhook have used the lower offsets.
+    /// The offset from the base probe port for the first container being handled. Earlier invocations of the webhook have used the lower
+    /// offsets.
     pub(super) first_position: usize,
     /// How many of the pod's init containers start before the sidecar.
     pub(super) before_sidecar: usize,
@@ -101,8 +102,8 @@ pub(super) fn rewrite(
                 // TCP and HTTPS probes of a port that bypasses the proxy stay as they are. Plain HTTP and gRPC probes are rewritten even
                 // then, so that they reach an application that listens only on loopback.
                 let is_direct = matches!(check, Check::Tcp | Check::Http(Http { tls: true, .. }));
-                // If the container starts before the sidecar, leave some probes unchanged. Rewritten, a startup probe could deadlock with
-                // the sidecar, and a liveness probe could restart the container.
+                // Do not rewrite some probes of a container that starts before the sidecar. A rewritten startup probe could deadlock with
+                // the sidecar, and a rewritten liveness probe could restart the container.
                 let is_early = starts_first && (kind == "startup" || (is_direct && kind == "liveness"));
                 if !overwrite || is_early || (is_direct && is_excluded(port)) {
                     let outcome = if matches!(check, Check::Tcp) { "always succeed" } else { "fail" };
@@ -135,7 +136,7 @@ pub(crate) fn hook_ports(container: &Container) -> impl Iterator<Item = u16> {
         .filter_map(|http| resolve(container, &http.port).ok())
 }
 
-/// The pod's ports that a container's probes connect to, other than the listeners for rewritten probes.
+/// Returns the ports that a container's probes connect to directly, leaving out probes that were rewritten to target the sidecar.
 pub(crate) fn unmoved_probe_ports(container: &Container) -> impl Iterator<Item = u16> {
     let probes = [&container.liveness_probe, &container.readiness_probe, &container.startup_probe];
     let ports = probes.into_iter().flatten().filter_map(|probe| Some(check(container, probe, 0).ok()??.0));

@@ -20,7 +20,8 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// Adapts the containers added since injection. Returns `None` if there are none, or if the pod has no record of its adapted containers.
+/// Adapts the containers that other webhooks have added since injection. Returns `None` if there are none, or if the pod does not record
+/// which containers were already adapted.
 pub(super) fn adapt(
     values: &Values,
     target: &Target<'_>,
@@ -74,8 +75,8 @@ fn is_sidecar(container: &Container) -> bool {
     !is_own_container(container) && container.name != INIT
 }
 
-/// Adds probe listeners to the settings of all injected containers. These containers share one set of settings, because a pod with traffic
-/// redirection has only one sidecar.
+/// Adds the `new` probe listeners to the settings of all injected containers. One `settings` value serves them all, because a pod with
+/// traffic redirection has only one sidecar.
 fn add_listeners(new: Listeners, mut settings: Settings, pod: &mut Pod) -> Result<(), Refusal> {
     if !new.exposed.is_empty() {
         let name = key("exposed-paths");
@@ -102,8 +103,8 @@ fn add_listeners(new: Listeners, mut settings: Settings, pod: &mut Pod) -> Resul
     Ok(())
 }
 
-/// Moves the redirection init container to the end.
-/// Without a native sidecar, no proxy runs yet, so init containers after it would have no network.
+/// Moves the init container that redirects traffic to the end of the list. Without a native sidecar, no proxy is running during
+/// initialization, so any later init container would have no network.
 fn redirect_last(spec: &mut PodSpec) -> Result<Option<PatchOperation>, Refusal> {
     let list = spec.init_containers.as_deref_mut().unwrap_or_default();
     let last = list.len().saturating_sub(1);

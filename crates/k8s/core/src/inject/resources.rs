@@ -16,7 +16,7 @@ pub(super) type Quantities = Option<BTreeMap<String, resource::Quantity>>;
 
 pub(super) fn amount(quantities: &Quantities, name: &str) -> Option<Milli> {
     let units = Quantity(quantities.as_ref()?.get(name)?.0.clone()).amount()?;
-    // Saturating at 64 bits keeps sums and products from overflowing.
+    // The cast saturates at 64 bits, so later sums and products cannot overflow the wider `Milli`.
     Some(Milli::from((units * 1000.0).round() as u64))
 }
 

@@ -57,7 +57,7 @@ pub(super) fn size(
     if class == Qos::Guaranteed {
         candidates.push((&guaranteed, Sizes::equal(namespace.fit(guaranteed.clone()))));
     }
-    // The sort is stable, so the configured sizes win a tie.
+    // Prefer sizes that fit the quotas, then sizes that keep the QoS class. The sort is stable, so the configured sizes win a tie.
     candidates.sort_by_cached_key(|(_, sizes)| {
         let injected = namespace.inject(sizes, insertions);
         (quotas.violation(&injected).is_some(), Qos::of(&injected) != class)
@@ -134,7 +134,7 @@ impl Namespace<'_> {
     }
 }
 
-/// Returns the default request and limit for an injected container that is required to set them.
+/// Returns the fallback request and limit of the resource `name`, for use when an injected container must set them.
 fn fallback(name: &str) -> (Milli, Milli) {
     if name == "cpu" { (50, 500) } else { (64 * MEBIBYTE, 256 * MEBIBYTE) }
 }

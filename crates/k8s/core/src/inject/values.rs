@@ -200,7 +200,7 @@ fn is_unset(value: &Value) -> bool {
     value.is_null() || value == "-"
 }
 
-/// Replaces the defaults with the values that are set. A value must have the type of its default.
+/// Recursively merges the chart values in `value` over `default`. Each value must have the same type as its default.
 fn overlay(default: &mut Value, value: &Value, path: &str) -> Result<(), InvalidValue> {
     match (&mut *default, value) {
         _ if is_unset(value) => {}

@@ -29,7 +29,7 @@ impl KubeAccount {
 #[derive(Debug)]
 pub(super) struct NameError {
     pub(super) reason: String,
-    /// Whether the pod's existing registration is kept despite the error, because the pod may have logged in earlier.
+    /// Whether the pod stays registered despite this error. It does if it may have logged in before the error arose.
     pub(super) keeps_registered: bool,
 }
 

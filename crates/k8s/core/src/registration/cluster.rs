@@ -281,7 +281,8 @@ impl Cluster {
         }
     }
 
-    /// Marks the initial list of ServiceAccounts as complete. Until then, pods keep their registered names but get no new ones.
+    /// Marks the initial list of ServiceAccounts as complete. Until then, a pod keeps the service names that it is already registered
+    /// under, but cannot be registered under new ones.
     pub fn set_accounts_listed(&mut self) {
         if !std::mem::replace(&mut self.accounts_listed, true) {
             self.mark(|_| true);

@@ -18,7 +18,7 @@ use types::{Str, names::DEFAULT, txn::TXN_OPS_MAX};
 
 /// The transaction size at which no more pods are added. The servers accept 512 KiB by default.
 const BATCH_BYTES: usize = 128 << 10;
-/// The maximum number of events per pod at a time.
+/// The maximum number of current Kubernetes Events tracked for one pod.
 const NOTICES_MAX: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,8 +154,8 @@ struct FoundPod {
     name: Option<Str>,
     rows: Vec<RowKey>,
     index: u64,
-    /// The instance's mesh service, and its claim to the cluster IP of its primary Service, if any. `None` if the pod has no transparent
-    /// proxy or no primary Service.
+    /// The instance's mesh service, and that service's claim to the cluster IP of the pod's primary Kubernetes Service. `None` if the pod
+    /// has no transparent proxy or no primary Service.
     primary: Option<(Service, Option<Claim>)>,
 }
 
@@ -165,7 +165,8 @@ impl Snapshot {
         meta[CLUSTER_META] == cluster.settings.cluster_id.as_str() || is_own_node(cluster, node)
     }
 
-    /// Adds a node's instances that belong to `cluster`, including instances that `consul-k8s` left on the cluster's nodes.
+    /// Records the service instances of a catalog node that belong to `cluster`. This includes instances that `consul-k8s` registered
+    /// earlier on the cluster's nodes.
     pub fn add_node(&mut self, cluster: &Cluster, node: &str, instances: Vec<CatalogInstance>) {
         for instance in instances {
             let Some(meta) = instance.meta.filter(|meta| meta.managed_by == MANAGER) else { continue };
@@ -323,8 +324,8 @@ impl Ledger {
         let Some(Ok(pod)) = cluster.pods.get(uid) else { return Ok(registration) };
         let Err(name_error) = cluster.check_names(pod, &registration.name) else { return Ok(registration) };
         let is_registered = self.entries.get(uid).is_some_and(|entry| {
-            // Check that the pod is already registered under these names. For a service, a matching service row or proxy row proves it,
-            // because row IDs contain the service name. A gateway's row ID lacks the name, so compare the name directly.
+            // Check that the pod is already registered under these names. Service and proxy row IDs contain the service name, so finding
+            // either row is proof. A gateway's row ID lacks the name, so its name is compared directly.
             (pod.gateway.is_none() || entry.name.as_ref() == Some(&registration.name))
                 && row_keys(&registration)
                     .chunks(2)

@@ -38,8 +38,8 @@ pub(super) fn name(pod: &Workload, selecting: &[&KubeService], acls: bool) -> St
     }
     let names_match = pod.first_container == pod.service_account || pod.first_container == pod.pod.name;
     match primary(pod, None, selecting) {
-        // A NodePort or LoadBalancer Service, like `dashboard-nodeport`, is rarely named after the application. Use the first container's
-        // name instead if it matches the name of the pod or its ServiceAccount.
+        // A NodePort or LoadBalancer Service, like `dashboard-nodeport`, is rarely named after the application. Prefer the first
+        // container's name to such a Service's name, provided that the pod or its ServiceAccount has that name too.
         Some(service) if service.kind == ServiceType::ClusterIp || !names_match => service.name.clone(),
         _ => pod.first_container.clone(),
     }

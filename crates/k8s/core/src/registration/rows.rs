@@ -295,7 +295,8 @@ impl Cluster {
 
     fn upstream(&self, upstream: &Upstream) -> UpstreamRow {
         let local = upstream.partition.is_none() && upstream.peer.is_none() && upstream.datacenter.is_none();
-        // If Consul namespaces are off, all services are in `default`. Drop an upstream's namespace if it names a Kubernetes namespace.
+        // With Consul namespaces off, all services are in `default`. An upstream namespace that names a Kubernetes namespace is then
+        // dropped.
         let flattened = |name: &str| {
             local && self.settings.namespaces == NamespaceMapping::Off && self.namespaces.contains(name)
         };

@@ -35,8 +35,8 @@ impl Cluster {
         exposed
     }
 
-    /// Returns the service name that this pod would get if it were new, and the Service whose cluster IP routes to all instances of
-    /// that service.
+    /// Returns the mesh service name that this pod would get if it were new. Also returns the Kubernetes Service whose cluster IP routes to
+    /// that mesh service.
     pub(crate) fn entry_point(&self, pod: &Workload) -> Option<(Str, Option<Str>)> {
         if !pod.transparent || pod.names.len() > 1 || pod.gateway.is_some() {
             return None;
@@ -171,8 +171,8 @@ impl Services<'_> {
         Some(self.notice("MeshServicePort", format!("{problem} {remedy}")))
     }
 
-    /// Checks that a non-primary Service's cluster IP can be another virtual IP of the mesh service. A virtual IP routes to the default
-    /// port of any instance, so the Service must select all instances and target only that port.
+    /// Checks whether the cluster IP of an additional Kubernetes Service can also be a virtual IP of the mesh service. A virtual IP routes
+    /// to the default port of any instance, so the Service must select all instances and target only that port.
     fn check_alias(&self, service: &KubeService) -> Result<(), String> {
         if !service.covers(self.primary) {
             return Err(format!("it may select only some instances of service {}", self.name));

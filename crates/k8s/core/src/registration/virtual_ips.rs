@@ -83,8 +83,8 @@ pub struct VirtualIps {
 impl VirtualIps {
     /// Recovers the previous controller's virtual IP assignments from the first catalog snapshot. Later calls do nothing.
     ///
-    /// Only the address of each pod's primary Service can be recovered from catalog rows. Any other address that no pod claims is removed
-    /// when the service's virtual IPs are next written.
+    /// Catalog rows reveal only the cluster IP of each pod's primary Service. Any other assigned address is removed at the service's next
+    /// virtual IP write, unless a pod claims it.
     pub fn adopt(&mut self, snapshot: &Snapshot) {
         if std::mem::replace(&mut self.adopted, true) {
             return;
@@ -112,8 +112,8 @@ impl VirtualIps {
         }
     }
 
-    /// Replaces the routers, and schedules a rewrite of the virtual IPs for each changed one. The servers may have dropped the virtual IPs
-    /// of a router that was deleted and recreated.
+    /// Replaces the known `service-router` entries. A service whose router changed has its virtual IPs written again, because the servers
+    /// may have dropped them if the router was deleted and recreated.
     pub fn set_routers(&mut self, routers: Routers) {
         for (service, router) in &routers.0 {
             if self.assigned.contains_key(service) && self.routers.0.get(service) != Some(router) {
@@ -123,11 +123,11 @@ impl VirtualIps {
         self.routers = routers;
     }
 
-    /// Returns the services whose virtual IPs must be written, each with its full address list.
+    /// Returns the mesh services whose virtual IPs must be written, each with its full address list.
     ///
-    /// A Service's address is assigned to the mesh service of the same name, or else to the only mesh service among its pods. The address
-    /// stays assigned while the Service exists, even without pods, because failover needs it. If a service has too many addresses, the
-    /// best-ranked addresses are assigned.
+    /// A Kubernetes Service's cluster IP goes to the mesh service of the same name, or else to the only mesh service among its pods. It
+    /// stays assigned while the Service exists, even without pods, because failover needs it. A mesh service with too many addresses keeps
+    /// the best-ranked ones.
     pub fn plan(&mut self, cluster: &Cluster, ledger: &Ledger) -> Vec<(Service, BTreeSet<Str>)> {
         let (mut claims, mut has_pods) = (Claims::new(), BTreeSet::new());
         for entry in ledger.entries.values() {
@@ -146,8 +146,9 @@ impl VirtualIps {
         }
         let mut ranked: BTreeMap<Service, Vec<(Rank, &Str)>> = BTreeMap::new();
         for (service, ips) in &self.assigned {
-            // An unclaimed address stays assigned while its Service exists. It is withdrawn if it was assigned only for a router, or if it
-            // was an alias and the mesh service still has pods.
+            // An address that nothing claims any more stays assigned while its Kubernetes Service exists, with two exceptions. It is
+            // withdrawn if it was assigned only for a `service-router`, or if it came from a non-primary Service and the mesh service still
+            // has pods.
             let is_kept = |ip: &&Str| {
                 let is_withdrawn = self.routed.contains(*ip)
                     || self.aliases.contains(*ip) && has_pods.contains(&(&service.0, &service.1));

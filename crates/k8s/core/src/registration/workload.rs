@@ -205,7 +205,8 @@ fn sidecar_variable<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     variables.find(|variable| variable.name == name)?.value.as_deref()
 }
 
-/// Returns the exposed paths from the annotation. If the sidecar is too old to run probes, adds paths that make Envoy serve them.
+/// Returns the exposed paths from the `exposed-paths` annotation. If the sidecar is too old to run the application's probes, adds paths
+/// through which Envoy serves those probes.
 fn exposed_paths(pod: &Pod, settings: Option<&sidecar::Settings>) -> Result<Option<Box<str>>, Invalid> {
     const KEY: &str = "exposed-paths";
     let annotations = Annotations(pod.metadata.annotations.as_ref());
@@ -240,8 +241,8 @@ fn declared_ports(container: &Container) -> impl Iterator<Item = Port> {
     })
 }
 
-/// Returns the services whose token Secret the pod mounts. The Secret is named after the service, with a generated suffix before
-/// Kubernetes 1.24.
+/// Returns those of `names` whose service account token Secret the pod mounts. Such a Secret is named after the service. Before Kubernetes
+/// 1.24, the name also has a generated suffix.
 fn token_secrets(pod: &Pod, names: &[Str]) -> Vec<Str> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let secrets = volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.as_deref());

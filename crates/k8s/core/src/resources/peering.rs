@@ -125,7 +125,7 @@ pub struct TokenSecret {
 /// The next reconciliation step for a `PeeringAcceptor` or `PeeringDialer`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Report the outcome, and change nothing.
+    /// Report this outcome in the resource's status, without changing the peering.
     Report(Outcome),
     /// Remove the finalizer, after deleting the peering if `delete` is set.
     Finalize {
@@ -222,8 +222,8 @@ impl Resource {
                     format!("Secret {secret_name} does not exist or has no key {key}"),
                 );
             }
-            // Peering tokens are single-use, so do not resubmit the one that established the active peering. Check the peering's metadata,
-            // because the controller may have stopped before recording the token in the status.
+            // Peering tokens are single-use, so do not resubmit the one that established the active peering. Look it up in the peering's
+            // metadata, not in the resource's status, because the controller may have stopped before updating the status.
             let in_use = state == "ACTIVE" && meta.k8s_token_digest == Some(digest(token));
             if !in_use && (!is_own || !recorded || raised) {
                 return Step::Establish;

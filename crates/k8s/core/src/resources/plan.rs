@@ -173,7 +173,8 @@ pub enum Action {
 pub struct Step<'a> {
     /// The name of the entry.
     pub name: String,
-    /// The resources that claim the entry. Deleted resources lose their finalizers once any required entry deletion has succeeded.
+    /// The custom resources that claim the config entry. A deleted resource keeps its finalizer until the entry has been deleted, if that
+    /// is needed.
     pub claims: Claims<'a>,
     /// The action to take.
     pub action: Action,
@@ -184,8 +185,8 @@ pub struct Step<'a> {
 /// Compares all resources of a kind in one Consul namespace with the stored entries. An entry is deleted only if its resource was deleted
 /// individually, not together with its CRD.
 ///
-/// `owned_before` returns whether a resource has ever owned its entry. Such a resource does not take the entry back from another cluster.
-/// Otherwise two clusters whose manifests both ask to adopt the entry would overwrite each other forever.
+/// `owned_before` returns whether a resource has ever owned its entry. If another cluster has since adopted that entry, the resource does
+/// not take it back. Otherwise two clusters that both ask to adopt it would overwrite each other forever.
 pub fn entries<'a>(
     kind: &Kind,
     namespace: &str,

@@ -76,7 +76,7 @@ pub enum Reason {
     Consul,
     /// Another writer owns the entry, and its content differs.
     ExternallyManaged,
-    /// The entry to adopt differs from the resource.
+    /// The resource asks to adopt an existing config entry, but that entry differs from the resource.
     MigrationFailed,
 }
 

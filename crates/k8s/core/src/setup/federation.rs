@@ -16,7 +16,7 @@ pub struct Federation {
     pub token: Option<SecretKey>,
     /// The Secret to write.
     pub secret: String,
-    /// The keys to copy from other Secrets.
+    /// The values to copy into the federation Secret from other Secrets.
     pub copy: BTreeMap<String, SecretKey>,
     /// The primary datacenter, which is the local one.
     pub datacenter: String,

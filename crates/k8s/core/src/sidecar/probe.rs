@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 /// The maximum number of requests per HTTP probe, including redirects, as in the kubelet.
 pub const REQUESTS_MAX: usize = 10;
-/// The HTTP path of a rewritten TCP probe. It equals the sidecar's readiness path, which [`Probe::exposed_path`] relies on.
+/// The HTTP path of a TCP probe that was rewritten to HTTP. [`Probe::exposed_path`] relies on it being the sidecar's readiness path.
 pub const TCP_PATH: &str = "/ready";
 
 /// An application probe that the sidecar runs for the kubelet.
@@ -62,7 +62,7 @@ impl Probe {
     }
 }
 
-/// One request in a chain of redirects within the pod.
+/// One request of an HTTP probe, which may follow several redirects within the pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hop {
     /// Whether to use HTTPS.

@@ -168,8 +168,8 @@ impl Rules {
         !self.ipv6
     }
 
-    /// Describes the parts of the rules that came from the registration.
-    /// The registration can change later, while the installed rules cannot.
+    /// Reports the exposed ports that these redirection rules took from the proxy's registration. They are recorded because the
+    /// registration can change later, while the installed rules cannot.
     pub fn report(&self) -> Installed {
         Installed { exposed_ports: self.exposed.iter().flat_map(|(first, last)| *first..=*last).collect() }
     }

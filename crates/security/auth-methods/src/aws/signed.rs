@@ -17,7 +17,7 @@ const STANDARD_HEADERS: [&str; 7] =
 /// An AWS service and its allowed endpoints.
 pub(super) struct Service<'a> {
     pub(super) name: &'static str,
-    /// The first labels of the service's host names.
+    /// The first DNS label of each host name of the AWS service, such as `sts`.
     pub(super) hosts: &'static [&'static str],
     /// The configured endpoint override; may be empty.
     pub(super) endpoint: &'a str,

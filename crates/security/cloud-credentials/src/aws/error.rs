@@ -6,7 +6,7 @@ use std::io;
 /// A failure of the credential chain or of a signed request. The message holds no secret.
 #[derive(Debug, thiserror::Error)]
 pub enum AwsError {
-    /// No source is configured, and the instance metadata service failed with the inner error.
+    /// No credential source is configured, and the fallback to the instance metadata service failed with the inner error.
     #[error(
         "no AWS credentials found: configure an access key, a profile or a role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY ({0})"
     )]

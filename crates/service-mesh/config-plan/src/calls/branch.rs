@@ -15,8 +15,8 @@ pub(super) struct Branch<'a> {
     pub(super) condition: String,
     pub(super) share: i64,
     pub(super) verdict: Verdict<'a>,
-    /// The rule's access requirements, the rule's rewrites, and the split's header modifiers. They are set only if access is conditional or
-    /// unknown, because a change to them may then change access.
+    /// The inputs that could affect a conditional or unknown access decision: the routing rule's access requirements, its rewrites, and the
+    /// split's header modifiers. `None` if the decision is definite.
     pub(super) context: Option<(&'a Str, &'a Str, &'a [Rc<HeaderModifiers>])>,
 }
 
@@ -47,7 +47,7 @@ pub(super) fn effects(before: &[Branch<'_>], after: &[Branch<'_>]) -> BTreeSet<E
     // Pair old and new branches by route condition, since their targets may have changed. If a condition exists in only one version,
     // compare it with the other version's unconditional route.
     let [old, new] = [before, after].map(denied_shares);
-    // Detect overlapping route conditions. With an overlap, a route change may move a request from any condition to any other.
+    // Route conditions may overlap if there are several. A route change may then move a request from any condition to any other.
     let may_overlap =
         [&old, &new].iter().any(|shares| shares.keys().filter(|condition| !condition.is_empty()).count() > 1);
     let is_mixed = old.values().chain(new.values()).collect::<BTreeSet<_>>().len() > 1;

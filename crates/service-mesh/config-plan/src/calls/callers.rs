@@ -20,7 +20,8 @@ pub(super) struct Upstream {
     pub(super) service: ServiceId,
     /// Empty for the local datacenter.
     pub(super) datacenter: Str,
-    /// Marks a second copy of the upstream, for a caller whose instances disagree on the protocol. This copy stands for the TCP calls.
+    /// Whether this is the TCP copy of the upstream. A caller has two copies if some of its instances use TCP for the upstream and others
+    /// use HTTP.
     is_tcp_variant: bool,
 }
 

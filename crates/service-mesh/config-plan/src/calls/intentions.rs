@@ -142,8 +142,8 @@ impl<'a> Intentions<'a> {
         })
     }
 
-    /// Whether the transparent proxy of `source` has `destination` as an implicit upstream. If no intention matches, that requires default
-    /// allow and a shared namespace.
+    /// Whether the transparent proxy of `source` has `destination` as an implicit upstream. If no intention matches, it does only under
+    /// default allow, and only within the same namespace.
     pub(super) fn is_upstream(&self, source: &ServiceId, destination: &ServiceId) -> bool {
         match self.find(source, destination) {
             Lookup::Found(intention) => intention.source.action != "deny",
@@ -186,8 +186,8 @@ impl<'a> Intentions<'a> {
             if matches.is_none() || permission.jwt.is_some() {
                 open.push(permission);
             }
-            // A deny permission that requires a JWT is not final under default allow, because a request without the JWT bypasses it. An
-            // allow permission that requires a JWT is final: it denies such a request.
+            // Decide whether a request that lacks the required JWT moves on to later permissions. It does for a deny permission under
+            // default allow. An allow permission denies such a request instead.
             let can_escape = permission.jwt.is_some() && !allows(permission) && self.cluster.default_allow;
             if matches == Some(true) && !can_escape {
                 otherwise = allows(permission) && permission.jwt.is_none();
@@ -202,7 +202,7 @@ impl<'a> Intentions<'a> {
     }
 }
 
-/// These matchers return `None` if the path and method alone do not determine the result.
+/// Matches intention permissions against a request. A method returns `None` if the request's path and method do not decide the match.
 impl Received<'_> {
     fn matches(self, permission: &IntentionPermission) -> Option<bool> {
         let exclusions = permission.not.iter().map(|not| {

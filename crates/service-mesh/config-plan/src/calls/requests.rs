@@ -4,8 +4,8 @@ use crate::report::Requests;
 use std::fmt;
 use types::Str;
 
-/// A set of request paths: either one exact path, or all paths under a prefix that no more specific set covers. A prefix sorts directly
-/// before the sets nested under it.
+/// A set of request paths: either one exact path, or the paths under a prefix, less those in more specific sets. The ordering puts a prefix
+/// directly before the sets nested under it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Paths {
     pub(super) text: Str,
@@ -13,7 +13,7 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    /// Returns the class for an exact or prefix match, or all paths if both are empty.
+    /// Returns the set of paths that an exact or prefix match accepts. If both arguments are empty, that is every path.
     pub(super) fn of(exact: &Str, prefix: &Str) -> Self {
         let text = [exact, prefix].into_iter().find(|text| !text.is_empty());
         Self { text: text.cloned().unwrap_or(Str::new_static("/")), is_exact: !exact.is_empty() }
@@ -50,8 +50,8 @@ pub(super) fn has_method(methods: &[Str], method: &str) -> bool {
     methods.is_empty() || methods.iter().any(|one| one == method)
 }
 
-/// Merges request classes that have equal results. `rows` must be sorted and hold one result per method. `methods[0]` must be `""`, which
-/// stands for all other methods.
+/// Merges the sets of requests, by path and method, that have equal results. `rows` must be sorted, and each must hold one result per item
+/// of `methods`. `methods[0]` must be `""`, which stands for all unlisted methods.
 pub(super) fn merge<'a, T: PartialEq>(
     rows: &'a [(Paths, Vec<T>)],
     methods: &[&str],

@@ -112,7 +112,7 @@ pub(super) fn size(rules: &[Rule]) -> usize {
     rules.iter().map(|rule| 1 + rule.ends.len() + rule.callers.len()).sum()
 }
 
-/// Builds the table for a native caller, which connects directly to the service's instances.
+/// Builds the routing table for a Connect-native caller, which has no proxy and connects directly to the service's instances.
 pub(super) fn direct(version: &Version<'_>, service: &ServiceId) -> Table {
     vec![Rule::to(vec![End::new(service.to_string(), receiver(version, service.clone()))])]
 }

@@ -17,13 +17,13 @@ pub enum Referent {
     Service,
     /// A namespace of the entry's partition.
     Namespace,
-    /// A peer of the entry's partition.
+    /// A cluster peer of the config entry's partition.
     Peer,
     /// A datacenter.
     Datacenter,
 }
 
-/// The references to one kind of [`Referent`], keyed by lowercase name.
+/// The names of one kind of [`Referent`] that entries refer to, in lower case. Each maps to the findings to report if it does not exist.
 pub type References = BTreeMap<Str, Vec<Finding>>;
 
 impl Referent {

@@ -70,8 +70,8 @@ impl Linter<'_> {
     }
 }
 
-/// Whether `service` needs instances of its own to serve traffic that enters its discovery chain at step `enters`. It does not if it is
-/// external, or if a router, splitter or resolver can send the traffic elsewhere.
+/// Whether `service` needs instances of its own to serve traffic that enters its discovery chain at the step `enters`. It needs none if it
+/// is external, or if a router, splitter or resolver can send the traffic elsewhere.
 fn needs_instances(view: &View<'_>, service: &str, enters: Step) -> bool {
     let external = view.defaults(service).is_some_and(|d| {
         let lambda = d.envoy_extensions.iter().any(|e| e.name == "builtin/aws/lambda");

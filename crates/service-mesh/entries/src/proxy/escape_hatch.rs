@@ -53,7 +53,8 @@ impl EscapeHatch {
     }
 }
 
-/// Returns a warning for each invalid escape hatch of an upstream. They are not errors, because clients expect any text to be accepted.
+/// Returns a warning for each invalid escape hatch of an upstream. These are not errors, because API clients expect these fields to accept
+/// any text.
 pub(crate) fn of_upstream(upstream: &UpstreamSettings) -> impl Iterator<Item = String> {
     let given = [
         (EscapeHatch::CLUSTER, &upstream.envoy_cluster_json),

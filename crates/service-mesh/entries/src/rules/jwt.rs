@@ -78,8 +78,8 @@ fn check_headers(b: &JwtProvider) -> Checked {
     ensure(b.claims_to_headers.len() <= CLAIM_HEADERS_MAX, || {
         format!("ClaimsToHeaders has more than {CLAIM_HEADERS_MAX} items")
     })?;
-    // Collect the header names that `ClaimsToHeaders` must not use. The proxy strips those target headers from each request before it
-    // checks JWTs and intentions.
+    // Collect the header names that `ClaimsToHeaders` must not write to. The proxy strips a claim's target header from each request before
+    // it checks JWTs and intentions, so the target must not be a header that those checks need.
     let locations = b.locations.iter().filter_map(|l| Some(l.header.as_ref()?.name.as_str()));
     let mut taken: BTreeSet<String> = locations
         .chain(b.forwarding.iter().map(|f| f.header_name.as_str()))

@@ -32,7 +32,7 @@ const QUEUE: usize = 64;
 const PARALLEL: usize = 64;
 /// Minimum interval between routing table rebuilds while the catalog is changing.
 const REBUILD_INTERVAL: Duration = Duration::from_millis(20);
-/// How long to wait for all initial responses before publishing the first table.
+/// How long to wait for the first response to every catalog query before publishing the first routing table anyway.
 const FIRST_TABLE_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 

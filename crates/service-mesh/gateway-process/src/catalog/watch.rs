@@ -96,8 +96,8 @@ impl Watch {
         }
     }
 
-    /// Waits for a connection permit if this query is of a kind that scales with the catalog. Also returns the blocking query's wait time,
-    /// which is shortened when there are more queries than connections.
+    /// Waits for a connection permit, which is needed only by queries whose number grows with the catalog. Also returns the blocking
+    /// query's wait time, which is shortened when there are more queries than connections.
     async fn acquire_slot(&self) -> (Option<SemaphorePermit<'_>>, Duration) {
         if !self.counted {
             return (None, WAIT);

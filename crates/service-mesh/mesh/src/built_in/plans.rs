@@ -81,7 +81,7 @@ impl Plans {
         self.ignored.extend(unknown.map(|name| Str::from(format!("%{name}%"))));
     }
 
-    /// Records the header operators that the proxy does not expand.
+    /// Records the format operators, such as `%NAME%`, in the table's header values that the built-in proxy does not expand.
     pub(crate) fn check_routes(&mut self, table: &RouteTable) {
         let mut all = Vec::new();
         for host in &table.hosts {
@@ -106,8 +106,8 @@ impl Plans {
     pub(crate) fn unsupported_in(&self, cluster: &Cluster, extensions: &Extensions) -> Option<Str> {
         let tls = cluster.tls.as_deref();
         let is_application = Side::of(Kind::Cluster, &cluster.name) == Some(Side::Inbound);
-        // If the user has overridden the local application's cluster, disable the default one. Closing the public listener is not enough,
-        // because exposed paths also use that cluster.
+        // The built-in proxy cannot apply a custom cluster for the local application, so disable the default cluster too. Closing the
+        // public listener is not enough, because exposed paths also use that cluster.
         (self.has_custom_application && is_application)
             .then_some(LOCAL_CLUSTER_KEY)
             .or_else(|| matches!(cluster.discovery, Discovery::Lambda(_)).then_some(function::NAME))
@@ -153,7 +153,7 @@ impl Plans {
         (is_useful.then_some(listener), settings)
     }
 
-    /// Returns the unsupported setting, if any, because of which a filter chain must reject its connections.
+    /// Returns the unsupported setting, if any, that forces a filter chain to reject its connections.
     fn closing<'a>(&'a self, listener: &str, chain: &Chain, extensions: &'a Extensions) -> Option<&'a str> {
         let (target, own) = match &chain.handler {
             Handler::Close => return None,

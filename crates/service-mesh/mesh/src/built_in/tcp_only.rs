@@ -18,8 +18,8 @@ const IGNORED_KEYS: [&str; 9] = [
     "envoy_extra_static_listeners_json",
 ];
 
-/// Removes the listeners that need an extension or escape hatch, because an older built-in proxy would serve them without it.
-/// Also reports ignored settings.
+/// Removes the listeners that need an extension or escape hatch, because the TCP-only built-in proxy would serve them without that setting.
+/// Also reports the settings that it ignores.
 pub(crate) fn restrict(out: &mut Resources, service: &NodeService) {
     let settings = Settings::new(service.proxy.as_ref().and_then(|proxy| proxy.config.as_ref()));
     let custom = INBOUND_KEYS.into_iter().find(|key| is_set(&settings, key));

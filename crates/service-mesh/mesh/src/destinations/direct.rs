@@ -68,8 +68,8 @@ pub(super) fn forbidden() -> Route {
     Route { action: Action::Respond(403, "RBAC: access denied".into()), ..Route::default() }
 }
 
-/// The catch-all virtual host that passes through requests for other hosts on a destination's port. `None` if the proxy is restricted to
-/// mesh destinations.
+/// Builds the catch-all virtual host for a port that external destinations use. It passes requests for other hosts through to their
+/// original address. `None` if the proxy may call only mesh destinations.
 pub(super) fn other_hosts(out: &Resources) -> Option<VirtualHost> {
     let route = catch_all(Forward { timeout: Some(Duration::ZERO), ..to_cluster(ORIGINAL, None) });
     out.has_cluster(ORIGINAL).then(|| routes::any_host(ORIGINAL, vec![route]))

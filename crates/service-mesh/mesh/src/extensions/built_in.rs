@@ -102,8 +102,8 @@ impl Extensions {
         self.list.iter().any(|e| !e.is_optional() && e.effect != Ok(Change::Nothing))
     }
 
-    /// Returns the extensions that the built-in proxy skips because they do not control access.
-    /// Fault extensions are among them unless `injects_faults` is set.
+    /// Returns the extensions that the built-in proxy skips, which is safe because they do not control access. Fault extensions are skipped
+    /// unless `injects_faults` is set.
     pub(crate) fn ignored(&self, injects_faults: bool) -> impl Iterator<Item = &str> {
         let is_ignored = move |e: &&Extension| match e.effect {
             Ok(Change::Nothing) => false,

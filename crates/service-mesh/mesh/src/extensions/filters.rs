@@ -172,7 +172,7 @@ pub(super) struct Target {
     pub(super) timeout_ns: i64,
     /// The mesh service, if the target is an upstream.
     pub(super) service: Option<TargetService>,
-    /// The local address, if the target is not an upstream.
+    /// The address of the service that the extension calls on the proxy's own host. `None` if it calls an upstream.
     pub(super) local: Option<Address>,
     /// The cluster to add for the target, if it needs one.
     pub(super) new: Option<(String, Json)>,

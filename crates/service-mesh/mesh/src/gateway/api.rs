@@ -107,7 +107,7 @@ pub(crate) fn api_gateway(planning: Planning<'_>) -> Option<Resources> {
             }
             // The listener has no bound routes, or its inputs are still loading.
             Ok(None) => {}
-            // Do not fall back to the previous listener, because its access rules may admit more clients.
+            // The listener failed to build. Do not let the proxy keep the previous version, whose access rules may admit more clients.
             Err(why) if authenticates => out.report(Kind::Listener, &listener.name, why),
             Err(why) => out.refused.push((Kind::Listener, listener.name.clone(), why)),
         }

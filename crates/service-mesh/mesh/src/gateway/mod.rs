@@ -91,7 +91,7 @@ fn binds(inputs: &Inputs<'_>, service: &NodeService, settings: &Settings) -> Vec
             .map_or_else(|| address.clone(), BindHost::from);
         out.push((name.clone(), address, port));
     }
-    // A dual-stack wildcard would collide with an explicit `::`, so bind only IPv4 in that case.
+    // If one address is explicitly `::`, the dual-stack wildcard would collide with it, so narrow the wildcard to `0.0.0.0`.
     if out.iter().any(|(_, address, _)| *address == "::".into()) {
         for (_, address, _) in out.iter_mut().filter(|(_, address, _)| *address == BindHost::DualStack) {
             *address = "0.0.0.0".into();

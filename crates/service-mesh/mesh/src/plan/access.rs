@@ -66,7 +66,7 @@ pub(crate) fn of_service(
     Access { default, rules }
 }
 
-/// Builds the access rules for the `Access` list of an API gateway's listener or rule, and for the rule's JWT requirement.
+/// Builds the access rules for the `Access` list of an API gateway's listener or route rule, and for that route rule's JWT requirement.
 ///
 /// A request that lacks a permission's JWT falls through to the next permission, whereas an intention would deny it.
 pub(crate) fn of_gateway(
@@ -83,8 +83,8 @@ pub(crate) fn of_gateway(
         let all = std::iter::once(planner.matches(p)).chain(p.jwt.iter().map(|jwt| token(issuers, jwt)));
         Permission { when: Condition::All(all.collect()), allow: p.action == "allow" }
     };
-    // Fail closed if a permission relies on an unusable JWT provider to block requests, in a deny or in the `Not` of an allow. The JWT
-    // condition would never match, so drop it and make the permission a deny.
+    // A deny permission, or the `Not` of an allow, may rely on a JWT provider that is unusable. Its JWT condition would never match, and so
+    // block nothing. Fail closed: drop that condition and make the permission a deny.
     let unknown = |jwt: &IntentionJwt| jwt.providers.iter().any(|p| !issuers.contains_key(&fold(&p.name)));
     let is_unverifiable = |p: &IntentionPermission| match p.action == "allow" {
         true => p.not.iter().flat_map(|not| &not.jwt).any(unknown),
@@ -161,10 +161,11 @@ impl Planner<'_> {
         Gateways { trust_domain: trust_domain.into(), partition: self.tenancy.partition().into() }
     }
 
-    /// Under default allow, returns an extra source to deny: requests that a mesh gateway forwards from anyone but a known consumer peer.
+    /// Returns an extra source to deny under default allow: requests that a mesh gateway forwards from anyone but a peer that the service
+    /// is exported to.
     ///
-    /// If the filter chain cannot identify forwarded callers and no intention restricts a peer, returns `None`. The gateway's own check
-    /// that the service is exported then suffices.
+    /// Returns `None` if the filter chain cannot identify forwarded callers and no intention restricts a peer. It then suffices that the
+    /// gateway checks the export.
     fn unidentified(&self, intentions: &[Intention<'_>]) -> Option<Source> {
         let Callers::Mesh { trust_domain, forwarded } = self.chain.callers else { return None };
         let known = if self.chain.http { forwarded } else { &[] };
@@ -232,7 +233,8 @@ impl Planner<'_> {
         };
         let mut out = http.map(|http| request(http, permits)).unwrap_or_default();
         out.extend(within(&c.ips, Condition::Address));
-        // Makes `condition` fail closed for a request on which it cannot be evaluated reliably, that is, when `certain` does not match.
+        // Wraps `condition` so that it fails closed unless `certain` matches. `certain` tests whether `condition` is reliable for the
+        // request.
         let guarded = |condition: Condition, certain: Condition| match permits {
             true => Condition::All(vec![condition, certain]),
             false => Condition::Any(vec![condition, !certain]),
@@ -271,13 +273,14 @@ fn bare_address() -> String {
     compressed.chain(others).collect::<Vec<_>>().join("|")
 }
 
-/// Builds a condition that the client's `X-Forwarded-For` entry, `hops` from the end, is a bare IP address. Envoy cannot parse other forms,
-/// such as one with a port. It would fall back to the connection's address and mistake a trusted proxy for the client.
+/// Builds a condition that holds if the client's address in `X-Forwarded-For`, `hops` entries from the end, is a bare IP address. Envoy
+/// cannot parse other forms, such as an address with a port. It would then use the connection's address, and so mistake a trusted proxy for
+/// the client.
 fn readable_client(hops: u32) -> Condition {
     let later = hops - 1;
     let mut regex = format!(r"(?:.*,)?[ \t]*(?:{})[ \t]*(?:,[^,]*){{{later}}}", bare_address());
     if later > 0 {
-        // Also accept a header with fewer than `hops` entries.
+        // Also accept an `X-Forwarded-For` header that lists fewer than `hops` addresses.
         regex = format!("{regex}|[^,]*(?:,[^,]*){{0,{}}}", later - 1);
     }
     let header = |value| Condition::Header { name: "x-forwarded-for".into(), value, invert: false };
@@ -321,8 +324,8 @@ fn request(http: &IntentionHttp, permits: bool) -> Vec<Condition> {
         .collect()
 }
 
-/// Builds a header condition. An inverted match on a missing header fails closed: it matches only if `permits` is false, that is, if
-/// matching leads to a deny.
+/// Builds a header condition. `permits` is true if a match leads to an allow. If the header is missing, an inverted condition matches only
+/// when that leads to a deny, so it fails closed.
 fn header(h: &IntentionHeaderMatch, permits: bool) -> Condition {
     let text =
         |text: &Str, how: fn(Str, bool) -> Text| (!text.is_empty()).then(|| how(text.clone(), h.ignore_case));

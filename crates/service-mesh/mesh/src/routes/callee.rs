@@ -1,7 +1,7 @@
-//! The parts of a service's router and route defaults that the service's own proxy applies.
+//! The parts of a service's router and route defaults that the service's own proxy applies: injected faults and timeouts.
 //!
-//! Only the calling proxy knows which route a request matched, so it sends a header that names the fault to inject. The header can select
-//! only the faults that the callee's own router defines.
+//! Only the calling proxy knows which route a request matched, so it names the fault to inject in a header. That header can select only the
+//! faults that the callee's own router defines.
 
 use crate::plan::routes::callee_fault;
 use proxy_plan::{Action, FAULT_HEADER, Fault, Filter, VirtualHost};
@@ -11,7 +11,8 @@ use std::{collections::BTreeSet, time::Duration};
 /// The route policy that the destination's proxy applies to inbound requests.
 pub(crate) struct Callee {
     faults: BTreeSet<Fault>,
-    /// The request timeout. It is zero (disabled) if callers enforce their own, so that this proxy's default does not fire first.
+    /// The request timeout. It is zero (disabled) if callers enforce their own timeout, so that this proxy's default timeout does not fire
+    /// first.
     timeout: Option<Duration>,
     idle_timeout: Option<Duration>,
 }

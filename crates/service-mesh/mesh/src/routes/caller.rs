@@ -20,7 +20,7 @@ pub(crate) struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Whether this proxy matches an item of `Callers` in a router whose tenancy is `owner`.
+    /// Whether this proxy matches `wanted`, an item of a route's `Callers`. `owner` is the service-router's tenancy.
     pub(super) fn is(&self, wanted: &RouteCaller, owner: &Tenancy) -> bool {
         let tenancy = &self.instance.tenancy;
         let (service, lookup) = match &self.instance.proxy {

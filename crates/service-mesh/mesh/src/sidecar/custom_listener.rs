@@ -31,7 +31,7 @@ impl Custom {
             .map(Self)
     }
 
-    /// Adds the listener under `name`. `closed` is the filter chain that rejects named ports.
+    /// Adds the custom listener to `out` under `name`. `closed` is the filter chain that rejects connections to the service's named ports.
     pub(super) fn add(
         self,
         out: &mut Resources,

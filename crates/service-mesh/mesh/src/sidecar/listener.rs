@@ -63,7 +63,7 @@ struct Chains {
     /// The filter chain for callers in the local mesh that connect to the application's default port.
     local: Inbound,
     peers: Vec<Inbound>,
-    /// The chains for named ports and redirected connections.
+    /// The inbound filter chains for the service's named ports and for connections redirected by transparent proxy.
     ports: Vec<Inbound>,
     /// The chain that rejects the SNIs of unknown ports.
     unknown_ports: Option<Inbound>,
@@ -189,8 +189,9 @@ impl Public<'_> {
             chains.ports.push(inbound(out, callers, Some(*port), to_port(*port))?);
         }
         if let Some(names) = &ports.any_name {
-            // Deny connections to unknown named ports. The filter chain imitates a peer's chain, because the TCP-only built-in proxy of
-            // earlier releases parses only local and peer chains. Still older proxies serve nothing at all if this chain is present.
+            // Deny connections to unknown named ports. This filter chain is shaped like a cluster peer's, because the TCP-only built-in
+            // proxy of earlier releases parses no other kind besides the local one. Proxies older than that serve nothing if this chain is
+            // present.
             let deny = AgentContext { default_allow: false, ..self.agent.clone() };
             let chain = guard::Chain { callers: mesh, http: false, port: None, trusted_hops: 0 };
             chains.unknown_ports = Some(Inbound {
@@ -309,7 +310,7 @@ impl Public<'_> {
 
     /// Sends every request that the intentions allow to the application.
     fn virtual_host(&self, cluster: &str, guard: &Guard) -> VirtualHost {
-        // Zero disables a timeout. A negative value also disables it, because in service-defaults zero means unset.
+        // Zero or a negative value disables a timeout. The negative form is for service-defaults, where zero means unset.
         let time = |name: &str| self.settings.number(name).map(millis);
         let (timeout, idle_timeout) = (time("local_request_timeout_ms"), time("local_idle_timeout_ms"));
         let route = catch_all(Forward { timeout, idle_timeout, ..to_cluster(cluster, None) });

@@ -37,8 +37,8 @@ pub(super) struct Context<'a> {
     pub(super) listener: i64,
     /// Whether the `mesh` config entry sets `AllowEnablingPermissiveMutualTLS`.
     pub(super) allows_plaintext: bool,
-    /// Whether the public listener supports per-port settings.
-    /// It does not if it is a custom listener, or for the older TCP-only built-in proxy.
+    /// Whether the public listener supports per-port settings. False for a custom listener, and for the TCP-only built-in proxy of earlier
+    /// releases.
     pub(super) is_generated: bool,
 }
 

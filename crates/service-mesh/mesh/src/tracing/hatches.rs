@@ -37,7 +37,7 @@ impl TracingHatches {
         self.settings.as_ref().is_some_and(|settings| mentions_metadata(&settings.to_string()))
     }
 
-    /// Parses the listener settings and the provider. Invalid values are reported and omitted.
+    /// Parses the listeners' tracing settings and the tracing provider. Invalid values are reported and omitted.
     pub(crate) fn new(
         out: &mut Resources,
         settings: &Settings,

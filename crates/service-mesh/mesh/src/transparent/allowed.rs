@@ -44,7 +44,7 @@ pub(super) fn services_of(
     Some(names)
 }
 
-/// The intentions of one source, by destination.
+/// The `service-intentions` entries that apply to one calling service, by destination.
 #[derive(Default)]
 pub(crate) struct Intentions<'a>(BTreeMap<(Tenancy, Str), &'a Arc<ConfigEntry>>);
 

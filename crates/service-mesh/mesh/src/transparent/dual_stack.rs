@@ -43,8 +43,8 @@ impl Counterparts {
 
     /// Makes each filter chain also match the IPv6 counterparts of its IPv4 addresses.
     ///
-    /// Any service can register a counterpart, so they are not trusted. An IPv6 address claimed for several IPv4 addresses is blocked, and
-    /// one that a chain already matches stays with that chain.
+    /// Counterparts are untrusted, because any service can register one. An IPv6 address that is claimed for several IPv4 addresses is
+    /// blocked. An IPv6 address that a chain already matches stays with that chain.
     pub(super) fn extend(&self, chains: &mut Vec<Chain>) {
         if self.0.is_empty() {
             return;

@@ -133,7 +133,8 @@ pub(crate) fn assignment(cluster: &str, groups: &[Group]) -> Json {
     some(json!({ "cluster_name": cluster, "endpoints": groups, "policy": policy }))
 }
 
-/// Encodes the panic threshold. A zero is written as an empty message, which is equivalent, unless a destination policy sets it.
+/// Encodes the panic threshold. Zero is written as an empty message, which means the same to Envoy. A zero set by a destination policy is
+/// written explicitly.
 fn panic_threshold(plan: &Cluster) -> Option<Json> {
     let by_policy = plan.ejection.is_none_or(|ejection| ejection.by_policy);
     plan.panic_percent.map(|n| if n > 0 || by_policy { json!({ "value": n }) } else { json!({}) })

@@ -110,7 +110,7 @@ pub(crate) fn rbac_filter(name: &str, settings: Json) -> Json {
 pub(crate) fn http_filter(plan: &Filter) -> Vec<Json> {
     vec![match plan {
         Filter::Jwt(plan) => return jwt::filters(plan),
-        // This is a deny-all placeholder. For Envoy, the ext-authz extension inserts the real filter itself.
+        // Emit a deny-all placeholder. It is not normally used, because for Envoy the ext-authz extension inserts its own filter.
         Filter::Authorize(_) => rbac_filter("envoy.filters.http.ext_authz", json!({ "rules": {} })),
         Filter::Cors => filter(CORS, "http.cors.v3.Cors", json!({})),
         Filter::RouteFault => fault_filter(FAULT, None),

@@ -68,7 +68,8 @@ impl Writer {
         out
     }
 
-    /// Sets a filter chain's match and transport socket. For the TCP-only proxy, also embeds the access plan as metadata.
+    /// Sets a filter chain's match and transport socket. For the TCP-only built-in proxy of earlier releases, also embeds the access rules
+    /// as filter metadata.
     pub(crate) fn secure(self, out: &mut Json, plan: &Chain) {
         if plan.matches != ChainMatch::default() {
             out["filter_chain_match"] = chain_match(&plan.matches);

@@ -15,7 +15,8 @@ const FIELDS: [(&str, &str); 4] = [
     ("application_protocols", "ApplicationProtocolInput"),
 ];
 
-/// Names the filter chains and builds a `filter_chain_matcher` to replace their matches. Each CIDR must be a single address.
+/// Names the filter chains, and builds a `filter_chain_matcher` that replaces their `filter_chain_match` fields. Each CIDR in those fields
+/// must be a single address.
 pub(super) fn by_address(chains: &mut [Json]) -> Json {
     for chain in chains.iter_mut() {
         // Derive a stable name from the match, because renaming a chain drains its connections.

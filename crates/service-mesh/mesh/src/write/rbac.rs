@@ -172,7 +172,8 @@ fn client_address(network: IpNet) -> Condition {
     }
 }
 
-/// Returns the callers that each rule applies to: its source minus any earlier, narrower sources, since RBAC policies are unordered.
+/// Returns a condition for the callers that each rule applies to. RBAC policies are unordered, so each condition excludes the narrower
+/// sources of earlier rules.
 fn effective(access: &Access) -> impl Iterator<Item = Condition> {
     let mut exceptions = BTreeMap::<Services, Vec<Condition>>::new();
     access.rules.iter().map(move |rule| {
@@ -222,7 +223,8 @@ pub(crate) fn forwarded_for(id: &str, rest: &str) -> Json {
     json!({ "header": { "name": XFCC, "string_match": { "safe_regex": { "regex": regex } } } })
 }
 
-/// Matches requests that originate from one of `services`. The destination's proxy may have appended its own XFCC element.
+/// Matches requests whose first `x-forwarded-client-cert` element names one of `services`. The destination's proxy may have appended a
+/// second element.
 fn first_hop(services: &Services) -> Condition {
     Condition::matcher(forwarded_for(&id(services), "(?:,.*)?"))
 }

@@ -29,7 +29,7 @@ pub(super) fn json(plans: &[Resource], unix_ms: u64) -> Json {
     json!({ "certificates": Vec::from_iter(entries) })
 }
 
-/// The expiry and the description of each certificate.
+/// Returns the expiry time and the JSON description of each certificate in `pem`.
 fn details(pem: &str, now: i64) -> impl Iterator<Item = (i64, Json)> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().filter_map(move |der| {
         let facts = CertFacts::read(&der).ok()?;

@@ -27,7 +27,7 @@ fn rbac_rules_keep_their_decisions() {
             callers.push(format!("spiffe://{prefix}/ns/{namespace}/dc/dc1/svc/{name}"));
         }
     }
-    // Try every subset of the regexes. Each bit of `listed` adds a principal that matches one regex and none of the earlier ones.
+    // Try every subset of the regexes. Bit `i` of `listed` adds a principal that matches regex `i` and none of the regexes before it.
     for listed in 0..1 << regexes.len() {
         let is_listed = |position: usize| listed >> position & 1 == 1;
         let own = |position: usize| {

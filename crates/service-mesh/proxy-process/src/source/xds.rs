@@ -25,7 +25,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(20) };
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// The interval of two polls: for a NACKed listener's address becoming bound, and for a token file change before the first response.
+/// How often to check whether a NACKed listener has since been bound. Until the first xDS response arrives, the token file is also checked
+/// for changes at this interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum response size. It is large because the first response contains all resources.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -169,10 +170,10 @@ fn node(source: &XdsSource) -> Node {
     Node { id: source.id.clone(), metadata: Some(Struct { fields }), ..Node::default() }
 }
 
-/// Applies a response.
+/// Applies an xDS response.
 ///
-/// A stream's first response clears the stored rejections and the agent's report of omitted settings. The agent resends whatever still
-/// applies, because the proxy leaves both out of `initial_resource_versions`.
+/// A stream's first response clears the stored rejections and the agent's report of omitted settings. The proxy lists neither in
+/// `initial_resource_versions`, so the agent resends whatever still applies.
 async fn apply(plans: &Plans, response: &DeltaDiscoveryResponse, is_first: bool) -> Result<(), RunError> {
     let encoded = response.resources.iter().map(|resource| Encoded {
         key: &resource.name,

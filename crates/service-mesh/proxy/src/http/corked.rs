@@ -38,7 +38,7 @@ pub(crate) struct Corked {
     batch: BytesMut,
     /// Whether bytes have been written to the stream since its last flush.
     is_dirty: bool,
-    /// Whether a send is already scheduled: the task will read again, or the stream will wake it.
+    /// Whether the buffered writes are already due to be sent, either on the task's next read or when the stream wakes the task.
     is_scheduled: bool,
     /// Bytes read since the task last yielded.
     turn: usize,
@@ -76,8 +76,8 @@ impl AsyncRead for Corked {
         if let Poll::Ready(Err(_)) = self.poll_send(cx) {
             (self.batch, self.is_dirty, self.is_scheduled) = (BytesMut::new(), false, false);
         }
-        // Publish the request count before reading more. h2 reads only after it has decoded all complete frames, so by now it has accepted
-        // or rejected every request counted so far.
+        // Update `decoded` before reading more. h2 reads only after it has decoded all complete frames, so by now it has accepted or
+        // rejected every request that the scanner has counted.
         if let Some(Inspector { frames, decoded }) = &self.inspector {
             decoded.store(frames.requests(), Relaxed);
         }

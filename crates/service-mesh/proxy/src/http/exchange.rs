@@ -58,7 +58,7 @@ pub(super) struct Exchange {
 pub(super) struct State {
     pub(super) record: Record,
     progress: Duration,
-    /// The later of two times: when the request was fully received, and when it was forwarded.
+    /// When the request was fully received or when it was forwarded, whichever is later.
     received: Option<Duration>,
     timeout: Duration,
     idle_timeout: Duration,

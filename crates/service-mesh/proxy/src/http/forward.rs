@@ -166,8 +166,8 @@ async fn back_off(exchange: &Exchange, policy: &Retry, call: &mut Call<'_>, retr
     }
 }
 
-/// Picks the mirrors for this request, and returns a callback that sends it to them once its body is complete. The mirror clusters' circuit
-/// breakers bound the number of spawned tasks.
+/// Picks the mirror clusters for this request. Returns a callback that sends them the request once its body is complete. The clusters'
+/// circuit breakers bound the number of spawned tasks.
 fn mirrors(
     shared: &Arc<Shared>,
     plan: &Forward,

@@ -36,8 +36,8 @@ use std::{
 };
 use tokio::time::{Sleep, sleep};
 
-/// How long a busy connection may idle before it is parked, which drops hyper's state to save memory. A connection is busy if it was last
-/// reused within this time. Other connections are parked after each response.
+/// The idle time after which a busy connection is parked. Parking drops hyper's state to save memory. A connection is busy if its last
+/// reuse came within this time. Other connections are parked after each response.
 const BUSY: Duration = Duration::from_millis(500);
 /// The 408 response, written directly because hyper cannot respond to an incomplete request head.
 const HEAD_TIMED_OUT: &[u8] =

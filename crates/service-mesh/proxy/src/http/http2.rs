@@ -35,8 +35,8 @@ struct Windows {
     small_frames: usize,
 }
 
-/// HTTP/2 flow control windows for mesh clients. The connection window covers every stream's window, so that a few stalled streams cannot
-/// block the other requests that a calling proxy multiplexes. Circuit breakers bound the number of stalled streams.
+/// HTTP/2 flow control windows for mesh clients. The connection window is the sum of all stream windows, so that a few stalled streams
+/// cannot block the other requests on the connection. Circuit breakers bound the number of stalled streams.
 const MESH: Windows =
     Windows { stream: STREAM_WINDOW, connection: STREAMS_MAX * STREAM_WINDOW, small_frames: 64 << 20 };
 const EDGE: Windows = Windows { stream: 256 << 10, connection: 4 << 20, small_frames: 4 << 20 };

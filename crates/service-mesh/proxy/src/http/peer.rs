@@ -1,4 +1,4 @@
-//! The state of a client's HTTP connection: its current chain, and when it must close.
+//! The state of a client's HTTP connection: its current filter chain, and when it must close.
 
 use super::{exchange::Exchange, tunnel::Tunnel};
 use crate::{
@@ -69,7 +69,8 @@ pub(super) struct Activity {
 impl Peer {
     pub(super) fn new(client: Client, chain: Chain, stats: Arc<HttpStats>) -> Self {
         let (now, plan) = (client.shared.common.now(), &chain.listener.plan);
-        // Start the header timeout on accept only at gateways. A sidecar's application may connect long before its first request.
+        // Only a gateway starts the header timeout when it accepts the connection. A sidecar's application may connect long before its
+        // first request.
         let head_since = plan.edge.map(|_| now);
         Self {
             stats,
@@ -154,7 +155,8 @@ impl Peer {
             (0, None) => idle_end,
             _ => {
                 let current = activity.current.clone();
-                // Release the activity lock first, because dropping the exchange takes the same lock.
+                // Release the activity lock first. The upgraded reference below may be the exchange's last, and dropping an exchange takes
+                // that lock.
                 drop(activity);
                 current
                     .upgrade()

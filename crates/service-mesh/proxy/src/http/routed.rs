@@ -165,7 +165,7 @@ impl<'a> Routed<'a> {
         prepared.unwrap_or_else(|reply| local(self.exchange, reply, Some(&self.request.head)))
     }
 
-    /// Stores a tunnel that the connection runs after sending the response.
+    /// Prepares the WebSocket tunnel, which the client's connection runs once the upgrade response has been sent.
     fn open_tunnel(&mut self, mut answer: UpstreamResponse) -> Option<Prepared> {
         let (client, request) = *self.upgrade.take()?;
         let mut stages = std::mem::take(&mut self.decision.stages);

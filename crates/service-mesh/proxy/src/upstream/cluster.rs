@@ -69,7 +69,7 @@ pub(crate) struct Cluster {
 #[derive(Default)]
 pub(super) struct Members {
     pub(super) balancer: Balancer<Arc<Host>>,
-    /// The serial number of the latest cluster configuration that uses this endpoint set.
+    /// The serial number of the latest cluster configuration that uses these endpoints.
     owner: u64,
     /// The keys of the endpoints that are being probed.
     pub(super) probed: BTreeSet<u64>,
@@ -151,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// Replaces the endpoints with those in `groups`, each expanded by `addresses`.
+    /// Replaces the endpoints with those in `groups`. `addresses` returns the IP addresses of an endpoint's host.
     pub(super) fn replace_endpoints(
         &self,
         groups: &[Group],

@@ -93,8 +93,8 @@ impl Http1 {
     }
 }
 
-/// The unsent part of a request line whose target hyper cannot represent. hyper writes `masked`, a stand-in of the same length, and `real`
-/// is sent in its place.
+/// The unsent rest of a request line whose target hyper cannot represent. hyper writes `masked`, a stand-in of the same length, and the
+/// connection sends `real` in its place.
 #[derive(Default)]
 struct RequestLine {
     masked: Bytes,

@@ -53,8 +53,8 @@ pub(super) struct Http2 {
     settled: Arc<SetOnce<()>>,
     pub(super) streams: Gauge,
     responses: AtomicU64,
-    /// The value of `responses + 1` when a cancelled request last triggered a ping, or 0 if none has.
-    /// It limits such pings to one per response.
+    /// Limits the pings that cancelled requests trigger to one per response. Holds `responses + 1` as of the last such ping, or 0 if there
+    /// has been none.
     ping_requested_at: AtomicU64,
     closed: AtomicBool,
     /// Wakes the task that sends pings.
@@ -105,7 +105,8 @@ impl Http2 {
         self.settled.initialized()
     }
 
-    /// Waits for the upstream's stream limit, then confirms the caller's reserved stream. Returns false if the stream exceeds the limit.
+    /// Waits until the upstream's concurrent stream limit is known. Returns whether the stream that the caller reserved earlier fits that
+    /// limit.
     pub(super) async fn keep_stream(&self) -> bool {
         self.settled.wait().await;
         self.streams.lower();
@@ -246,7 +247,8 @@ async fn run(
     };
     let watch = async {
         unanswered(pings, &ping_requested).await;
-        // After a ping timeout, take no new requests but keep the connection. A busy server may still finish, and TCP detects a dead host.
+        // After a ping timeout, take no new requests, but keep the connection open. A server that is merely busy may still finish its
+        // requests, and TCP will detect a dead host.
         retire();
         std::future::pending::<()>().await;
     };

@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 /// Idle timeout of connections to the application. Common servers close idle connections after 2 s or more, so the proxy closes first and
 /// never sends a request on a connection that the server is closing.
 const APPLICATION_IDLE: Duration = Duration::from_secs(1);
-/// Default idle timeout of upstream connections, except HTTP/1 to the application. It is shorter than the remote proxy's timeout.
+/// Default idle timeout of upstream connections, other than HTTP/1 connections to the application. It is shorter than the remote proxy's
+/// idle timeout, so that this side closes first.
 const IDLE: Duration = Duration::from_secs(300);
 
 /// The state that determines whether a connection may be reused.
@@ -185,8 +186,8 @@ impl Lease {
         }
     }
 
-    /// Returns an HTTP/1 connection to the pool after a complete response.
-    /// If the request is still being sent, that happens once it is complete.
+    /// Returns an HTTP/1 connection to the pool after a complete response. If the request is still being sent, the connection is returned
+    /// when sending ends.
     pub(crate) fn release(mut self, common: &Arc<Common>) {
         let Some(Link::Http1(mut connection)) = self.link.take_if(|link| matches!(link, Link::Http1(_)))
         else {

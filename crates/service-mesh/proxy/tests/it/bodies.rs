@@ -186,7 +186,8 @@ async fn a_drain_waits_for_a_slow_download() {
         .unwrap();
     rig.proxy.drain(proxy::Drain { stop_accepting: true, ..Default::default() });
     tokio::time::pause();
-    // The drain must wait here: with default socket buffer sizes, the proxy still holds the end of the body.
+    // Give the drain time to finish early, which it must not do. With default socket buffer sizes, the proxy still holds the end of the
+    // body.
     let _ = timeout(std::time::Duration::from_secs(10), rig.proxy.idle()).await;
     tokio::time::resume();
     let mut received = Vec::new();

@@ -1,5 +1,5 @@
-//! Generated and damaged HTTP/1 byte streams. Whatever a client sends, the application must get plainly framed requests that the
-//! rules allow. `PRAETOR_PROXY_STREAMS` sets the number of streams, and `PRAETOR_SIM_FIRST_SEED` the seed.
+//! Fuzz tests with generated and corrupted HTTP/1 byte streams. Whatever a client sends, the application must receive only unambiguously
+//! framed requests that the access rules allow. `PRAETOR_PROXY_STREAMS` sets the number of streams, and `PRAETOR_SIM_FIRST_SEED` the seed.
 
 use crate::rig::{Rig, TIMEOUT, forwarding};
 use parking_lot::Mutex;
@@ -150,7 +150,8 @@ async fn no_byte_stream_gets_a_request_past_the_rules() {
     let (mut rng, mut forwarded) = (SmallRng::seed_from_u64(seed), 0);
     for _ in 0..streams {
         let (bytes, mut client) = (generate(&mut rng), rig.connect("in").await);
-        // Append a request that the rules deny. While the proxy has it buffered, the client's EOF does not cancel the preceding requests.
+        // Append a request that the access rules deny. While it is in the proxy's buffer, the proxy does not treat the client's EOF as a
+        // cancellation of the earlier requests.
         client.write_all(&[&bytes[..], HIDDEN.as_bytes()].concat()).await.unwrap();
         client.shutdown().await.unwrap();
         let _ = timeout(TIMEOUT, client.read_to_end(&mut Vec::new())).await.unwrap();

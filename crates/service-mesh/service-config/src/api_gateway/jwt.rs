@@ -27,11 +27,11 @@ pub fn route_jwt(filters: &HttpFilters) -> Option<IntentionJwt> {
         .then(|| IntentionJwt { providers: providers.clone(), unknown: Default::default() })
 }
 
-/// Returns a rule's effective JWT requirement at a listener.
+/// Returns a route rule's effective JWT requirement at a listener.
 ///
 /// The rule's requirement, if any, replaces the listener's default. If the listener also has an override, only the override's providers are
-/// accepted, and its claims win. Claims that the override does not name stay required for the same provider, so an override cannot widen
-/// access by omitting them.
+/// accepted, and the override's claims take precedence. Any other claims of the same provider stay required, so that an override cannot
+/// widen access by omitting them.
 pub fn effective_jwt(listener: &ApiGatewayListener, filters: &HttpFilters) -> Option<IntentionJwt> {
     let base = route_jwt(filters).or_else(|| default_jwt(listener).cloned());
     let Some(overriding) = override_jwt(listener) else { return base };

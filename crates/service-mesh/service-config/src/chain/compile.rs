@@ -104,7 +104,7 @@ struct Compiler<'v, 'a> {
     request: &'v Request<'v>,
     /// Protocol of the service without overrides.
     base_protocol: Str,
-    /// Whether an override changed the result.
+    /// Whether an override in the compile request changed the chain.
     changed: bool,
     nodes: BTreeMap<Str, Node>,
     targets: BTreeMap<Str, Target>,
@@ -215,7 +215,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
             && fold(&target.service) == fold(self.request.service)
     }
 
-    /// The first node for an upstream that overrides the protocol with `tcp`, and so skips the router and the splitter.
+    /// Returns the chain's start node when the upstream overrides the protocol with `tcp`, which skips the router and the splitter.
     fn start_plain(&mut self) -> Result<Str, String> {
         self.base_protocol = Str::new(self.view.protocol(self.request.service));
         self.resolve(self.target_ref(self.view.tenancy(), self.request.service, ""))

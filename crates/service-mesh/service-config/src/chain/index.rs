@@ -7,7 +7,7 @@ use types::{
     entry::{ConfigEntry, EntryKey, EntryKind},
 };
 
-/// Entries by tenancy, kind and name. A chain looks up several entries per destination, too many for a linear search.
+/// Config entries by tenancy, kind and name. Compiling a discovery chain makes too many lookups for a linear search.
 #[derive(Default, Debug)]
 pub struct EntryIndex(BTreeMap<(Tenancy, EntryKey), Arc<ConfigEntry>>);
 

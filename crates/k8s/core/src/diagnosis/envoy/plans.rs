@@ -56,7 +56,7 @@ pub(super) fn add(
             }
         }
     }
-    // Add a listener for each remaining rejected configuration. These failed to decode, so they match none of the listeners above.
+    // Also list the listeners that the proxy rejected and that were not added above, because they failed to decode.
     summary.listeners.extend(rejected.into_iter().map(|(name, why)| Listener {
         name,
         rejected: Some(why),

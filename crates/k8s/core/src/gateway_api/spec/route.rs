@@ -22,8 +22,8 @@ constants!(FilterType {
 pub(in crate::gateway_api) struct RuleSpec {
     #[serde(default)]
     pub(in crate::gateway_api) matches: Vec<MatchSpec>,
-    /// The rule's other fields. They are decoded separately, so that if they are malformed, the matches still identify the requests to
-    /// fail.
+    /// The rule's fields other than its matches. They are decoded separately, so that the matches survive if these fields are malformed.
+    /// The requests that the rule matches can then be made to fail.
     #[serde(flatten)]
     pub(in crate::gateway_api) action: Isolated<Action>,
 }

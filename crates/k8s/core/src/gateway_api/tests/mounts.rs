@@ -68,7 +68,7 @@ fn a_change_of_listeners_names_no_certificate_that_a_serving_pod_lacks() {
 
 #[test]
 fn a_listener_that_keeps_its_name_is_served_throughout_any_sequence_of_changes() {
-    // The two characters of a state name the Secrets of listeners `x` and `y`. `-` means that the listener is absent.
+    // Each state has two characters, which name the Secrets of listeners `x` and `y`. `-` means that the listener is absent.
     let states = ["a-", "-a", "-b", "ba", "aa"];
     let pairs = states.iter().flat_map(|second| states.map(|third| [*second, third]));
     for [second, third] in pairs {

@@ -105,7 +105,7 @@ fn a_release_that_does_not_serve_them_writes_neither_routers_nor_statuses() {
     world.web_route("edge/later", json!([rule("/", "v1")]));
     assert_eq!(world.router(), Value::Null);
     assert_eq!(world.object(Kind::HTTPRoute, "edge/later")["status"], Value::Null);
-    // This status is kept, because another release may have written it.
+    // The first route keeps its old status, because another Helm release may have written it.
     assert_eq!(world.of_route("edge/r", "Accepted"), "True Accepted");
 }
 

@@ -24,7 +24,7 @@ fn all_resources(spec: &Value) -> Vec<&Value> {
     items(&spec["initContainers"]).chain(items(&spec["containers"])).map(|one| &one["resources"]).collect()
 }
 
-/// Generates amounts for a random subset of the resources.
+/// Generates Kubernetes resource quantities for a random subset of `RESOURCES`.
 fn amounts(random: &mut Random, choices: &[u64]) -> Value {
     let mut amounts = json!({});
     for (name, unit) in RESOURCES {
@@ -188,7 +188,7 @@ fn admit_one(random: &mut Random) -> bool {
     if !namespace.accepts(&case.pod["spec"]) {
         return false;
     }
-    // Build the pod as it would be with the requests and limits from the chart and annotations, unadjusted.
+    // Build the pod with the requests and limits exactly as the chart and annotations set them.
     let mut configured = case.admitted().0;
     for init in configured["spec"]["initContainers"]
         .as_array_mut()
@@ -213,7 +213,8 @@ fn admit_one(random: &mut Random) -> bool {
     let context = format!("{namespace:?} {} {:?}", json!(all_resources(spec)), injection.violation);
 
     assert_eq!(namespace.accepts(spec), injection.violation.is_none(), "{context}");
-    // Annotated sidecar resources change the QoS class of a BestEffort pod. Different quotas then apply, and they may reject the pod.
+    // Setting the sidecar's resources by annotation changes the QoS class of a BestEffort pod. Different quotas then apply, and they may
+    // reject the pod.
     let changes_scope = annotated && class(&case.pod["spec"]) == "BestEffort";
     assert!(tight || changes_scope || namespace.accepts(spec), "{context}");
     if !guaranteed && namespace.accepts(&configured["spec"]) {

@@ -45,7 +45,7 @@ impl World {
                 self.random.pick(&[ACCOUNTS[0], ACCOUNTS[1], ACCOUNTS[1], ("default", "api")]);
             let mut new = pod(&name, json!({ "connect-service": service, "connect-service-port": "http" }));
             self.created += 1;
-            // The order of the UIDs decides which of two pods with one name is planned first.
+            // Randomize the UID, because UID order decides which of two pods with the same name is planned first.
             new["metadata"]["uid"] = json!(format!("{}-{}", self.random.below(10), self.created));
             new["spec"]["serviceAccountName"] = json!(account);
             new

@@ -35,8 +35,8 @@ pub(super) fn check_listeners(listeners: &[ApiGatewayListener]) -> Checked {
     Ok(())
 }
 
-/// Checks two listeners for conflicts. If they share a port, their settings must match. Otherwise, `l`'s `TLS.RedirectFrom` port must not
-/// be used by `other`.
+/// Checks two listeners for conflicts. Listeners on the same port must have matching settings. For listeners on different ports, `other`
+/// must not use the `TLS.RedirectFrom` port of `l`.
 fn check_pair(l: &ApiGatewayListener, other: &ApiGatewayListener) -> Checked {
     let (a, b) = (&l.tls, &other.tls);
     if l.port != other.port {

@@ -51,8 +51,8 @@ pub(super) fn check(name: &str, router: &ServiceRouter) -> Checked {
 }
 
 fn context(name: &str, to: &RouteDestination) -> Context {
-    // Compare service names only, because the API request may still override the entry's namespace. A route that turns out to cross
-    // namespaces is reported when proxies are configured.
+    // Compare only the service names, not their namespaces, because the API request may still override the entry's namespace. A route that
+    // turns out to cross namespaces is reported when proxies are configured.
     let is_own = |service: &str| service.is_empty() || fold(service) == fold(name);
     let stays_in_service = is_own(&to.service) && to.splits.iter().all(|s| is_own(&s.service));
     Context { stays_in_service, ..Context::of(to) }

@@ -1,4 +1,4 @@
-//! Destination policies and locality settings. Errors start with the field's path within the checked block.
+//! Validates destination policies and locality settings. Each error starts with the field's path, relative to the block being validated.
 
 use crate::{
     fields::percent,

@@ -40,7 +40,7 @@ impl Served {
         self.placeholders.values().any(|cluster| cluster == UNRESOLVED)
     }
 
-    /// Returns the discovery chain without the placeholder services that stand for other backends. Those backends already have clusters.
+    /// Returns the discovery chain without its placeholder targets. Each placeholder stands for a backend that already has its own cluster.
     pub(super) fn without_placeholders(self) -> Chain {
         let Self { mut chain, placeholders, .. } = self;
         let is_placeholder =
@@ -71,7 +71,7 @@ fn without_catch_all(mut chain: Chain) -> Chain {
     chain
 }
 
-/// Reduces a discovery chain to the resolver of `cluster`, because routers and splitters do not apply to calls that a filter makes.
+/// Reduces a discovery chain to the resolver node of `cluster`. Routers and splitters do not apply to calls that an HTTP filter makes.
 fn only_cluster(mut chain: Chain, cluster: &str) -> Result<Chain, String> {
     let is_wanted =
         |node: &Node| matches!(node, Node::Resolver(r) if clusters::name(&chain, &r.target) == cluster);

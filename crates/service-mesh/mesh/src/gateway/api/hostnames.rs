@@ -55,7 +55,8 @@ impl Gateway<'_> {
     }
 }
 
-/// Selects from `all` the virtual hosts that belong to the listener with hostname `own`. A virtual host's name must be its domain.
+/// Selects from `all` the virtual hosts that belong to the listener with hostname `own`. Each virtual host in `all` must be named after its
+/// domain.
 fn virtual_hosts(
     own: &Str,
     hostnames: &BTreeSet<Str>,

@@ -61,7 +61,8 @@ fn signed(role: Json) -> Json {
     json!({ "claims": { "iss": "issuer", "role": role } })
 }
 
-/// Reports whether `conditions` match `call` when used in an allow, in a deny, in the `Not` of an allow and in the `Not` of a deny.
+/// Evaluates `conditions` against `call` in four positions: in an allow permission, in a deny permission, and inside the `Not` of each.
+/// Returns whether they match in each position.
 fn matches(conditions: &Json, hops: Option<u32>, call: &Json) -> [bool; 4] {
     let decide = |permissions| allows(&gateway(&permissions, hops), None, call);
     let (not, others) = (json!({ "Not": [conditions] }), json!({ "Action": "allow" }));

@@ -26,7 +26,7 @@ pub(crate) enum Preference<'a> {
     None,
     /// In order: the caller's zone, the caller's region, the failover region, then the rest.
     Nearest { caller: &'a Locality, failover_region: Option<&'a Str> },
-    /// Localities with configured weights first, then the rest.
+    /// Localities that have a configured traffic weight rank first, then the rest.
     Shares(&'a LocalityDistribution),
 }
 
@@ -81,10 +81,11 @@ pub(crate) fn reorders(policy: &FailoverPolicy) -> bool {
     policy.mode == "order-by-locality" || !policy.regions.is_empty()
 }
 
-/// Returns a failover target's sort key, based on its nearest instance.
-/// The regions in the policy's `Regions` sort in that order, before all others.
+/// Returns a failover target's sort key, based on its nearest instance. Regions listed in the policy's `Regions` sort in the listed order,
+/// before unlisted regions.
 ///
-/// With `order-by-locality`, the caller's zone and then its region sort first, unless `Regions` gives the caller's region a position.
+/// With `order-by-locality`, the caller's zone sorts first, followed by the rest of the caller's region. If that region is listed in
+/// `Regions`, it keeps its listed position instead.
 pub(crate) fn failover_distance(
     policy: &FailoverPolicy,
     caller: &Locality,

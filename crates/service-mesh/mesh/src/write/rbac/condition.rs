@@ -62,7 +62,8 @@ impl Condition {
         }
     }
 
-    /// Converts to a policy's principal or permission list, which matches if any element does. Empty if nothing can match.
+    /// Converts the condition to an RBAC policy's list of principals or permissions, whose elements are ORed. The list is empty if the
+    /// condition is always false.
     pub(super) fn alternatives(&self, operators: &Operators) -> Vec<Json> {
         match self {
             Self::Constant(false) => Vec::new(),

@@ -1,7 +1,8 @@
 //! Turns an ordered list of rules into one condition, since RBAC policies have no order.
 //!
-//! Negating all earlier rules in each rule takes quadratic space, and nesting them exceeds protobuf's recursion limit. Instead, rules are
-//! grouped into runs with the same result, and the runs are split in halves. For n rules in r runs the size is O(n log r) and the depth O(log r).
+//! Negating all earlier rules in each rule would take quadratic space, and nesting the rules would exceed protobuf's recursion limit.
+//! Instead, adjacent rules with the same result are grouped into runs, and the list of runs is halved recursively. For n rules in r runs,
+//! the size is O(n log r) and the depth O(log r).
 
 use super::condition::Condition;
 use std::{
@@ -18,8 +19,8 @@ pub(super) struct Rule {
 
 /// Builds a condition that evaluates to the result of the first matching rule, or to false if no rule matches.
 pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
-    // Reorder the rules so that those with the same result are adjacent. A rule may move to the front only if it overlaps no earlier rule
-    // with the opposite result.
+    // Reorder the rules so that those with the same result are adjacent. To preserve first-match semantics, a rule never moves ahead of an
+    // overlapping rule with the opposite result.
     let mut earlier = [Scopes::default(), Scopes::default()];
     let (mut ordered, rest): (Vec<_>, Vec<_>) = rules.into_iter().partition(|rule| {
         earlier[usize::from(rule.result)].insert(&rule.scope);
@@ -31,8 +32,8 @@ pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
     combine(&runs, false, true)
 }
 
-/// Combines runs recursively. Levels alternate between OR and AND forms, so that each half can be flattened into its parent. This halves
-/// the nesting depth.
+/// Builds the first-match condition for `runs`, which are groups of adjacent rules with the same result. It recurses on both halves.
+/// Alternating between OR and AND forms lets each half be flattened into its parent, which halves the nesting depth.
 fn combine(runs: &[&[Rule]], default: bool, disjunction: bool) -> Condition {
     let any_with = |runs: &[&[Rule]], result: bool| {
         let rules = runs.iter().copied().flatten().filter(|rule| rule.result == result);

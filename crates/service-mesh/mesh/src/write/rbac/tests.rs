@@ -255,7 +255,8 @@ fn the_jwt_of_an_entry_applies_beside_permissions() {
 
 #[test]
 fn rules_grow_with_the_number_of_permissions() {
-    // Any two regular expressions may match the same path, so `PathRegex` permissions cannot be reordered.
+    // `most` bounds the RBAC matchers per permission. It is higher for alternating `PathRegex` permissions, which cannot be reordered
+    // because any two regexes may match the same path.
     for (kind, actions, most) in [
         ("PathRegex", ["allow", "allow"], 1),
         ("PathExact", ["deny", "allow"], 1),

@@ -108,8 +108,8 @@ impl ExportValidator {
             return *known;
         }
         let ((target, resolver), _) = compiler.locate(target_ref.clone()).ok()?;
-        // Failover to peers and partitions is allowed in an exported service,
-        // because only local callers use it and the mesh gateway does not.
+        // An exported service may fail over to peers and partitions. That failover applies only to local callers, because the mesh gateway
+        // ignores it.
         let failover =
             target.failover(resolver).map(|f| compiler.target_refs(&target, f)).unwrap_or_default();
         let violation = if !target.peer.is_empty() {

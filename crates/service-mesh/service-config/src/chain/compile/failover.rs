@@ -11,7 +11,8 @@ use types::{
 };
 
 impl<'a> Compiler<'_, 'a> {
-    /// Follows redirects. A final redirect to a sameness group resolves to its first member, and the other members are also returned.
+    /// Follows redirects and returns the final target. If the last redirect is to a sameness group, the target is the group's first member,
+    /// and the remaining members are returned as well.
     pub(super) fn locate(
         &self,
         target_ref: TargetRef,
@@ -56,8 +57,8 @@ impl<'a> Compiler<'_, 'a> {
         Ok(out)
     }
 
-    /// Resolves the service at each member of a sameness group. If a member redirects the service to a sameness group, that redirect is not
-    /// followed. Typically every member has such a redirect, so following it would loop.
+    /// Resolves the service at each member of a sameness group. A member's own redirect to a sameness group is ignored: typically every
+    /// member has one, so following it would loop.
     fn members(&self, local: &TargetRef, members: Vec<Member>) -> Vec<Found<'a>> {
         let none = Str::default();
         let target_ref = |member| match member {

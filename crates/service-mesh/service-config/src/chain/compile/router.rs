@@ -34,8 +34,8 @@ impl Compiler<'_, '_> {
                 self.mirrors(route).into_iter().map(|to| self.resolve(to)).collect::<Result<_, _>>()?;
             out.push(Routed { route: route.clone(), next, mirrors });
         }
-        // Compile the service's own splitter or resolver even if `Unmatched` means that no route here uses it,
-        // because other chains can still target it.
+        // Compile the service's own splitter or resolver even if the router's `Unmatched` setting bypasses it, because other chains can
+        // still target it.
         let service = self.split_or_resolve(here, own, &mut Vec::new())?;
         let next = if router.unmatched == 0 { service } else { Str::default() };
         out.push(Routed { route: self.catch_all(router.unmatched), next, mirrors: Vec::new() });
@@ -44,7 +44,7 @@ impl Compiler<'_, '_> {
         Ok(key)
     }
 
-    /// Returns a route's destinations: one per split, a single destination without splits, or none if the proxy responds itself. A
+    /// Returns a route's destinations. A route has one per split, one if it has no splits, and none if the proxy responds itself. A
     /// destination's own splitter applies unless the destination names a subset.
     pub(super) fn destinations<'r>(&self, route: &'r Route) -> Vec<(TargetRef, Option<&'r Split>)> {
         let Some(to) = &route.destination else { return vec![(self.named("", "", "", ""), None)] };
