@@ -21,7 +21,7 @@ pub struct Agent {
     pub dns: SocketAddr,
     /// LAN gossip address.
     pub lan: SocketAddr,
-    /// gRPC address, if the plan enables gRPC.
+    /// The gRPC address. The agent listens on it only if it was started with `Plan::grpc`.
     pub grpc: SocketAddr,
     dir: TempDir,
     program: PathBuf,

@@ -230,8 +230,10 @@ pub fn push_routes(agent: &Agent, changes: usize, change: impl Fn(usize) -> Resu
     Ok(())
 }
 
-/// Runs [`streams`] with 10,000 proxies. Consul is skipped, because it needs minutes. The CA's signing rate limit is off, because it would
-/// add 20 s. Both this process and the agent need one file descriptor per proxy (`ulimit -n`).
+/// Runs [`streams`] with 10,000 proxies. Consul is skipped, because it would take minutes. The CA's signing rate limit is disabled, because
+/// it would add 20 s.
+///
+/// This process and the agent each need one file descriptor per proxy (`ulimit -n`).
 pub fn many_streams(program: &Path, options: &Options) -> Result<Vec<Figure>> {
     if program != options.ours {
         return Ok(Vec::new());
@@ -266,7 +268,7 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
         agent.ready(LIMIT)?;
         Ok(agent)
     };
-    // The memory baseline is an agent without services. Consul allocates a proxy's state at registration, which must be counted too.
+    // Measure the baseline memory on an agent without services, because Consul allocates a proxy's state as soon as it is registered.
     let empty = {
         let agent = start(&[])?;
         settle_below(&agent, IDLE_CPU)?;

@@ -25,8 +25,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether two Praetor builds are measured in alternating time slices.
-    /// This lowers their rates, so it is off when comparing with Consul or etcd.
+    /// Whether two Praetor builds are measured in alternating time slices. Alternating lowers throughput, so it is disabled when Consul or
+    /// etcd is measured too.
     pub fn is_interleaved(&self) -> bool {
         self.baseline.is_some() && self.consul.is_none() && self.etcd.is_none()
     }

@@ -93,7 +93,7 @@ pub fn sync(program: &Path, services: u64) -> Result<Vec<Figure>> {
     let mut latencies = Vec::new();
     for port in 9000..9000 + CHANGES {
         let index = http::index(importer.http, path)?;
-        // Pause no servers (the empty list): each build's servers are idle anyway while the other build is measured.
+        // Pass an empty list of servers to pause. One build's servers are idle anyway while the other build is measured.
         latencies.push(turns::timed(Vec::new(), || {
             // Wait between changes, so that the latency does not include the servers' batching or rate limits.
             std::thread::sleep(Duration::from_millis(250));

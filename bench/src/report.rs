@@ -34,7 +34,8 @@ impl Rounds {
         self.0.push(result.unwrap_or_default());
     }
 
-    /// Runs a benchmark against a Praetor binary. Benchmarks recognize Praetor by `Options::ours`, so that is set to `program`.
+    /// Runs a benchmark against a Praetor binary. It sets `Options::ours` to `program`, because that is how benchmarks tell Praetor from
+    /// Consul.
     fn praetor(&mut self, target: &Target, program: &Path, options: &Options) {
         let options = Options { ours: program.to_owned(), ..options.clone() };
         self.record(target, program, (target.run)(program, &options));
@@ -95,7 +96,8 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
     let mut order = [Program::Praetor, Program::Consul, Program::Etcd];
     let mut rng = SmallRng::seed_from_u64(1);
     for round in 0..options.rounds {
-        // Shuffle the order to avoid bias, because each binary starts while the disk is still busy with the previous one's data.
+        // Shuffle the order of the binaries. Each starts while the disk is still busy with the previous one's data, so a fixed order would
+        // bias the results.
         order.shuffle(&mut rng);
         for next in order {
             match (

@@ -366,7 +366,7 @@ pub const ALL: &[Target] = &[
     },
 ];
 
-/// Runs `load` once for timing, and again for the per-operation counters. Returns the timed run and all measurements.
+/// Runs `load` once for timing, and again for the per-operation counters. Returns the result of the timed run and all measurements.
 pub fn measure(
     agents: &[Agent],
     o: &Options,

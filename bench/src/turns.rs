@@ -49,7 +49,7 @@ pub fn alternate<T: Send>([first, second]: [T; 2], scenario: impl Fn(T) + Sync) 
     });
 }
 
-/// Lets the other build's benchmark run until it yields or ends. Returns the phase that it reached, or `None` if it has ended.
+/// Gives the next time slice to the other build's benchmark. Returns the phase that benchmark reached, or `None` if it has ended.
 fn pass() -> Result<Option<Phase>> {
     PARTNER.with_borrow(|partner| {
         let Some(other) = partner else { return Ok(None) };
@@ -60,8 +60,9 @@ fn pass() -> Result<Option<Phase>> {
     })
 }
 
-/// Pauses or resumes the servers, so that their background work does not run in the other build's turn. A single server is suspended. A
-/// cluster is moved to the load generator's core instead, because suspending it would trigger elections.
+/// Pauses or resumes the servers, so that their background work does not run in the other build's time slice.
+///
+/// A single server is suspended. A cluster is moved to the load generator's core instead, because suspending it would trigger elections.
 fn set_paused(is_paused: bool) -> Result<()> {
     SERVERS.with_borrow(|servers| match servers[..] {
         [only] => cpu::signal(only, if is_paused { Signal::STOP } else { Signal::CONT }),
@@ -82,7 +83,7 @@ pub fn timed<T>(servers: Vec<u32>, work: impl FnOnce() -> Result<T>) -> Result<T
     result
 }
 
-/// Like [`timed`], for a call that blocks on one server. Also returns how long the server ran meanwhile.
+/// Times a blocking call to the process `server`. The returned duration excludes the time slices of the other build.
 pub fn timed_call<T: Send>(server: u32, call: impl FnOnce() -> Result<T> + Send) -> Result<(T, Duration)> {
     timed(vec![server], || {
         std::thread::scope(|scope| {

@@ -1,7 +1,8 @@
 //! Limits that the leader enforces before it proposes a write. Names that are already stored are exempt.
 //!
-//! The limits are not checked when a command is applied, so that an earlier release's log replays to the same state. Registrations are
-//! checked by the agent that accepts them instead, because rejecting one here would fail its whole anti-entropy batch.
+//! The state machine does not check these limits, so that an earlier release's log replays to the same state.
+//!
+//! Registrations are checked by the agent that accepts them, because rejecting one here would fail its whole anti-entropy batch.
 
 use crate::{
     export_resources::key_of,
@@ -76,7 +77,8 @@ impl Store {
         *cas = self.entries.stored_index(owner, &key, *cas).unwrap_or(*cas);
     }
 
-    /// Rewrites a token's accessor ID to its stored spelling, because apply compares IDs exactly.
+    /// Rewrites the accessor ID in a token write or delete to the letter case of the stored token. The state machine compares IDs
+    /// case-sensitively.
     pub fn use_stored_accessor(&self, command: &mut Command) {
         if let Command::Acl(change) = command {
             if let AclCommand::TokenDelete { accessor } = &mut **change {
@@ -133,8 +135,8 @@ impl Store {
                     Some(entry) => self.admit_entry(&entry)?,
                     None => self.admit_deletion(&export.tenancy(), &key_of(&export.tenancy()))?,
                 }
-                // Reject a write that changes nothing, to keep it out of the log.
-                // On this error, the sender reads the resource and responds with that.
+                // Reject a write that changes nothing, to keep it out of the Raft log. The requesting agent then responds with the current
+                // resource.
                 let answer = self.dry_run(command);
                 let changes = matches!(
                     answer,
@@ -164,8 +166,8 @@ impl Store {
             Command::Register(request) if !request.peer.is_local() => {
                 Err("cannot register requests with PeerName in them".into())
             }
-            // Reject deregistering rows imported from a peer, which are read-only.
-            // With an unknown peer name, the request is allowed and does nothing.
+            // Rows imported from a peer are read-only, so they cannot be deregistered. A request with an unknown peer name is allowed, and
+            // does nothing.
             Command::Deregister(request)
                 if self.peering_named(request.tenancy.partition(), request.peer.as_str()).is_some() =>
             {

@@ -41,7 +41,7 @@ impl Applier {
         if self.store.staging.as_ref().map_or(0, |staging| staging.loaded) != self.loaded.len() {
             self.abandon();
         }
-        // Restore chunks must be loaded in order. If one was buffered instead of loaded, all later ones are buffered too.
+        // Load a restore chunk immediately only if all earlier chunks were loaded. Otherwise it stays buffered until the commit.
         if let (Command::RestoreChunk { at, data, .. }, CommandResponse::Ok) = (command, &response)
             && *at as usize == self.loaded.len()
             && let Some(staging) = &mut self.store.staging
@@ -69,8 +69,8 @@ impl Applier {
         self.store.is_restoring()
     }
 
-    /// Returns the complete state, including the chunks of a restore in progress. These chunks stay in memory afterwards. `chunk_at` reads
-    /// the chunk from the log entry with the given index.
+    /// Returns the complete state for a Raft snapshot, including the chunks of any restore in progress. `chunk_at` reads a chunk back from
+    /// the log by index. The chunks then stay in memory.
     ///
     /// # Errors
     /// The first error of `chunk_at`. Nothing was changed.

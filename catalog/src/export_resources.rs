@@ -66,8 +66,8 @@ impl Store {
         (QueryResult::ExportResources(self.stored_exports(&owner)), index)
     }
 
-    /// If `command` changes an `exported-services` entry that is still in storage format 3, returns a migration command to apply first.
-    /// Format 3 embeds the export resources in the entry.
+    /// Returns a migration command to apply before `command`, if that changes an `exported-services` entry in storage format 3. The
+    /// migration moves the embedded export resources out of the entry.
     pub fn export_conversion(&self, command: &Command) -> Option<Command> {
         let entry = written_exports(command)?;
         let (owner, stored) = (&entry.tenancy, self.stored_exports(&entry.tenancy));
@@ -80,8 +80,8 @@ impl Store {
             .then(|| Command::Export(Box::new(ExportCommand { partition, change, version: Str::default() })))
     }
 
-    /// Dry-runs a command on a copy of the state.
-    /// A failing write in storage format 4 is then never logged, where it would block a downgrade.
+    /// Dry-runs a command on a copy of the state. This keeps a failing write out of the Raft log, where its storage format 4 would prevent
+    /// a downgrade.
     pub(crate) fn dry_run(&self, command: &Command) -> CommandResponse {
         self.clone().simulate(command)
     }
@@ -101,7 +101,7 @@ impl Store {
         Ok(set.entry())
     }
 
-    /// Validates the export resources embedded in a written entry.
+    /// Validates the export resources that storage format 3 embeds in an `exported-services` entry.
     ///
     /// # Errors
     /// The resources are corrupt, or would exceed the size limit together with the stored resources.
@@ -130,7 +130,8 @@ impl Store {
         let mut set = ExportSet::open(&owner, &self.stored_exports(&owner)).map_err(text)?;
         let outcome = set.apply(command, index);
         if command.change == ExportChange::Convert {
-            // The migration must not advance the entry's index, or the check-and-set write that follows it would fail.
+            // Convert the export resources to rows without advancing the entry's index. Otherwise the check-and-set write that follows
+            // would fail.
             self.export_resources.replace(owner.partition(), set.rows());
         } else if matches!(outcome, ExportOutcome::Stored(_) | ExportOutcome::Deleted) {
             let answer = match set.entry() {
@@ -144,8 +145,8 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Stores a new `exported-services` entry for a partition that also has export resources. An existing resource is deleted only if the
-    /// new entry has none of its exports.
+    /// Stores a new `exported-services` entry for a partition that also has export resources. A resource is deleted only if the new entry
+    /// keeps none of that resource's exports.
     pub(crate) fn rewrite_exports(
         &mut self,
         index: u64,

@@ -29,7 +29,8 @@ use types::{
 const CHECKERS_MAX: usize = 64;
 /// Maximum size of a check's output. Checkers truncate to half of this.
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
-/// Maximum checks that one [`ExternalOp::FailUnchecked`] changes. All servers must agree on it, so it is fixed by storage format 5.
+/// The maximum number of checks that one [`ExternalOp::FailUnchecked`] changes. It is part of storage format 5, because all servers must
+/// change the same checks.
 const FAILED_AT_ONCE: usize = 4096;
 const NO_CHECKER: &str = "No agent runs external checks in this partition, so the result is unknown";
 
@@ -62,7 +63,7 @@ impl Store {
         table.into_iter().flat_map(|table| table.rows.values()).filter(|row| is_external(row))
     }
 
-    /// Returns the external checks that are not yet critical although no checker is left in the partition to run them.
+    /// If the partition has no checker agents left, returns its external checks that are not yet critical.
     fn stale_results(&self, partition: &Str) -> impl Iterator<Item = &Arc<HealthCheck>> + use<'_> {
         let nodes = self
             .checkers

@@ -11,9 +11,9 @@ use types::{
 /// A namespace's default links in their original order, split by whether the target exists.
 #[derive(Default, PartialEq)]
 struct Linked {
-    /// Links to existing targets, with their current ID and name.
+    /// The default policy and role links whose target exists, with the target's current ID and name.
     live: NamespaceDefaults,
-    /// Links to missing targets, as written.
+    /// The default policy and role links whose target does not exist, unchanged from the stored namespace.
     dangling: NamespaceDefaults,
 }
 
@@ -66,7 +66,7 @@ impl Store {
             .is_none_or(|new| new.sorted() != self.stored_defaults(&row.partition, &row.name).sorted())
     }
 
-    /// Resolves a namespace's default policies and roles to IDs before the namespace is written, so that a later rename changes no
+    /// Resolves a namespace's default policies and roles to IDs before it is written, so that renaming one later does not change
     /// permissions. Links to deleted policies and roles are dropped.
     ///
     /// # Errors

@@ -126,7 +126,8 @@ impl Store {
         let namespaces = diff.removed_namespaces.iter().cloned();
         for key in namespaces.chain(diff.removed_partitions.iter().map(|name| (name.clone(), Str::default())))
         {
-            // The row of a default namespace holds only settings, so it can be removed even if the namespace is not empty.
+            // Remove a replicated namespace or partition only if it is empty. The `default` namespace is exempt, because its row holds only
+            // settings.
             if key.1 == DEFAULT || self.may_delete_tenancy(&key.0, &key.1).is_ok() {
                 self.tenancies.remove_replica(ctx.index, &key, changes);
                 self.prune_checkers(&key.0);
@@ -152,7 +153,7 @@ impl Store {
     /// Counts the rows of each kind in the tenancies that match `owner`.
     pub(crate) fn held_by(&self, owner: impl Fn(&Tenancy) -> bool) -> Held {
         let catalog = &self.catalog;
-        // Rows under a peer name count only if no such peering exists. Earlier releases let clients register these orphaned rows.
+        // Count rows under a peer name only if that peering does not exist. Earlier releases let clients register such orphaned rows.
         let holds = |scope: &Scope| {
             owner(&scope.tenancy)
                 && (scope.peer.is_local()

@@ -155,8 +155,8 @@ impl Store {
         // No sessions need to be invalidated here, because a session never depends on an imported row.
         let mut edit = self.begin(ctx, changes);
         imports.iter().for_each(|import| edit.import(&nodes, import));
-        // A change to the virtual IPs also changes the imports listing:
-        // an imported service has one exactly when it is reachable through the mesh.
+        // Wake the imported-services listing if a virtual IP was added or removed. An imported service has a virtual IP exactly when it is
+        // reachable through the mesh.
         if self.vips.rows.len() != addresses || self.vips.extinct == ctx.index {
             self.peerings.touch_imports(ctx.index, changes);
         }
@@ -181,8 +181,8 @@ impl Store {
         Ok(done)
     }
 
-    /// Drops a peer's empty tables, so that the peer cannot grow the state without bound.
-    /// Empty local tables are kept for their Raft indexes.
+    /// Drops the tables of a peer's imported rows once they are empty, so that the peer cannot grow the state without bound. Empty local
+    /// tables are kept, because they hold Raft indexes.
     fn drop_empty_tables(&mut self, index: u64, nodes: &Scope) {
         let has_nodes = self.catalog.nodes.get(nodes).is_some_and(|table| !table.rows.is_empty());
         // Node checks are stored in the default namespace's service table, so keep that table while the peer has nodes.

@@ -52,7 +52,7 @@ impl<V: Clone> PrefixMap<V> {
         }
     }
 
-    /// Checks a prefix against the limits.
+    /// Checks that a new KV prefix is within the length and count limits, and overlaps no existing prefix.
     pub fn admit(&self, tenancy: &Tenancy, prefix: &Str) -> Result<(), Str> {
         if prefix.len() > PREFIX_BYTES_MAX {
             return Err(format!("the prefix is longer than {PREFIX_BYTES_MAX} bytes").into());
@@ -60,8 +60,8 @@ impl<V: Clone> PrefixMap<V> {
         if self.0.len() >= PREFIXES_MAX && !self.0.contains_key(&(tenancy.clone(), prefix.clone())) {
             return Err(format!("the datacenter already has the maximum of {PREFIXES_MAX} prefixes").into());
         }
-        // Check for overlap before proposing,
-        // because even a rejected command in the Raft log would raise the storage format and block a downgrade.
+        // Check for overlap before proposing the command. Once in the Raft log, even a rejected command raises the storage format, which
+        // prevents a downgrade.
         self.check_disjoint(tenancy, prefix)
     }
 }

@@ -1,6 +1,7 @@
-//! Decides which commands the leader wraps in [`Command::Revised`], which makes servers apply them with bug fixes that older releases lack.
+//! Decides which commands the leader wraps in [`Command::Revised`]. Servers apply a wrapped command with bug fixes that older releases
+//! lack.
 //!
-//! A wrapped command prevents a downgrade, so it is used only where the original and revised rules can give different results.
+//! A wrapped command prevents a downgrade, so a command is wrapped only if the fixes can change its result.
 
 use crate::{
     catalog::has_agent,
@@ -35,19 +36,19 @@ pub(crate) fn is_revisable(command: &Command) -> bool {
         || matches!(command, Command::Acl(change) if matches!(**change, AclCommand::TokenSet(_) | AclCommand::RoleSet { .. }))
 }
 
-/// How the corrected apply rules, which [`Command::Revised`] selects, affect a write.
+/// The effect of applying a write as [`Command::Revised`], which enables bug fixes that older releases lack.
 #[derive(Default, Debug)]
 pub struct Revision {
-    /// The revised form of the command, if the original and revised rules can give different results.
+    /// The command wrapped in `Command::Revised`. `None` if the bug fixes that this enables cannot change its result.
     pub command: Option<Command>,
     /// Corrections to apply to the response.
     pub failures: RevisedFailures,
 }
 
-/// The error messages to replace in a response.
+/// Error messages to replace in a command's response.
 ///
-/// A command that fails under both the original and the revised rules is logged unwrapped, which keeps a downgrade possible. The client
-/// should still get the error of the revised rules.
+/// A command that would fail both with and without `Command::Revised` is logged unwrapped, so that a downgrade stays possible. The client
+/// should still see the revised error.
 #[derive(Default, Debug)]
 pub struct RevisedFailures(Vec<Failure>);
 
@@ -60,7 +61,7 @@ struct Failure {
 }
 
 impl RevisedFailures {
-    /// Replaces each error in `response` that the original rules were predicted to give with the error of the revised rules.
+    /// Rewrites the predicted errors in `response` to the ones that the command would give as `Command::Revised`.
     pub fn correct(self, response: &mut CommandResponse) {
         let responses = if let CommandResponse::Batch(responses) = response {
             responses.as_mut_slice()
@@ -76,7 +77,8 @@ impl RevisedFailures {
 }
 
 impl Store {
-    /// Compares what the original and the revised apply rules would do with `command`. Each command of a batch is compared on its own.
+    /// Determines whether `command` would give a different result if wrapped in `Command::Revised`. Each command of a batch is checked
+    /// separately.
     pub fn revise(&self, command: &Command) -> Revision {
         let mut failures = RevisedFailures::default();
         let command = if let Command::Batch(commands) = command {
@@ -109,7 +111,8 @@ impl Store {
                 failures.0.push(Failure { position, original, revised });
                 None
             }
-            // For config entries, the original and revised rules differ only in which writes they reject.
+            // A config entry write that succeeds either way needs no wrapping, because `Command::Revised` changes only which such writes
+            // are rejected.
             (false, false) if changes_entry(command) => None,
             _ => Some(wrapped),
         }
@@ -131,7 +134,7 @@ impl Store {
         self.node_with_id(tenancy, id).filter(|row| row.node.name.folded() != name.folded())
     }
 
-    /// Whether a transaction reads a node by ID, or renames a node that has no agent. A node also counts as having no agent if the same
+    /// Whether a transaction reads a node by ID, or renames an external node (one without an agent). A node also counts as external if this
     /// transaction creates it or deletes its `serfHealth` check.
     fn uses_node_ids(&self, ops: &[TxnOp]) -> bool {
         let (mut names, mut has_deleted_check) = (BTreeMap::new(), false);

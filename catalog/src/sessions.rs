@@ -92,8 +92,10 @@ impl Store {
         self.end_broken_sessions(ctx, broken, changes);
     }
 
-    /// Invalidates the sessions that depend on `broken` nodes or checks. That can fail checks of type `session` and so invalidate more
-    /// sessions; the loop ends because each round removes some.
+    /// Invalidates the sessions that depend on the `broken` nodes or checks.
+    ///
+    /// This can cascade: ending a session may fail a check of type `session`, which ends further sessions. It terminates because no session
+    /// ends twice.
     pub(crate) fn end_broken_sessions(
         &mut self,
         ctx: &ApplyCtx,

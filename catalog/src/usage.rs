@@ -34,8 +34,8 @@ pub struct Usage {
     pub restricted_entries: Vec<(EntryKind, Tenancy, Str)>,
     /// The number of sessions with a TTL.
     pub ttl_sessions: usize,
-    /// The state that these counts are for: the Raft index of the last node or service change,
-    /// and the index offset, which a restore changes.
+    /// Identifies the state that was counted: the Raft index of the last node or service change, and an index offset that changes on a
+    /// restore.
     counted: (u64, u64),
 }
 

@@ -407,7 +407,7 @@ fn tidy(root: &Path) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// Whether a state table's source refers to the enclosing `Store`.
+/// Whether the source code of a state table refers to the `Store` that contains it.
 fn names_the_store(text: &str) -> bool {
     let word = |c: char| c.is_alphanumeric() || c == '_';
     text.split(|c| !word(c)).any(|w| w == "Store") || text.contains("store::")

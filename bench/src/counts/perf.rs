@@ -38,7 +38,7 @@ impl Stat {
         Ok(self.events.iter().map(|event| count(&output, event)).collect())
     }
 
-    /// Waits for an echo from `cat`, which perf starts only after enabling the counters.
+    /// Waits until perf's child process, `cat`, echoes a line. This shows that the counters are running, because perf enables them first.
     fn echo(&mut self) -> Result<()> {
         self.child.stdin.as_mut().context("stdin")?.write_all(b"\n")?;
         Ok(self.child.stdout.as_mut().context("stdout")?.read_exact(&mut [0])?)

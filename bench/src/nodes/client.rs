@@ -120,7 +120,7 @@ pub enum Chore {
     CheckOutput,
 }
 
-/// Counts the blocking queries that have seen the latest change. Changes are numbered, and each number is called a round.
+/// Counts the blocking queries that have seen the benchmark's latest change. Each change has a sequence number, called its round.
 #[derive(Default)]
 pub struct Progress {
     round: AtomicU64,
@@ -201,7 +201,7 @@ impl Client {
         upstreams.chain([Subject::POPULAR, Subject::Key])
     }
 
-    /// Repeats a blocking query until it fails. Reports the first response and each new round's change to `progress`.
+    /// Repeats a blocking query until it fails. Notifies `progress` of the first response, and of each benchmark write that the query sees.
     pub async fn watch(self: Arc<Self>, subject: Subject, progress: Arc<Progress>) -> Result<()> {
         let mut min_index = self.read(subject.query(), QueryOptions::default()).await?.meta.index;
         progress.report();
@@ -280,7 +280,7 @@ impl Client {
                 self.read(Query::Acl(AclQuery::Resolve), options).await.map(drop)
             }
             Chore::CheckOutput => {
-                // Do not use the node's first service (slot 0), because the latency measurement changes its check.
+                // Skip the node's first service, because the latency measurement changes that service's check.
                 let output = format!("HTTP GET /health: 200 OK in {} us", rand::random::<u16>());
                 let check = self.check(rand::random_range(1..SERVICES), "passing", output.into());
                 self.write(self.registration(None, check)).await

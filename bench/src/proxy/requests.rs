@@ -36,7 +36,7 @@ const IDLE: Row = row("memory", Protocol::Http1, 1 << 10, 1000);
 const UPSTREAMS: u16 = 1000;
 const WARM_UP: Duration = Duration::from_millis(300);
 
-/// The values of one measurement, indexed by proxy program and then by round.
+/// The values of one metric, indexed by proxy and then by benchmark run.
 #[derive(Clone)]
 struct Figure(Vec<Vec<f64>>);
 
@@ -45,7 +45,7 @@ impl Figure {
         median(self.0[program].iter().copied())
     }
 
-    /// Divides the first proxy's result by the second's in each round, and returns the median of these ratios.
+    /// Returns the median, over all benchmark runs, of the first proxy's result divided by the second's.
     fn ratio(&self) -> f64 {
         let pairs = self.0[0].iter().zip(self.0.get(1).into_iter().flatten());
         median(pairs.map(|(first, second)| first / second))

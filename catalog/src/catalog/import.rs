@@ -50,7 +50,7 @@ impl Edit<'_> {
                 self.remove_service(nodes, &node, &key);
             }
         }
-        // Each node is written once, since a change to it rebuilds all its instances.
+        // Deduplicate the nodes, because writing a node rebuilds all its instances.
         let by_node: BTreeMap<Str, _> = import.set.iter().map(|row| (row.node.name.folded(), row)).collect();
         for (node, _) in &import.remove {
             let node = node.folded();

@@ -75,8 +75,8 @@ impl Store {
                 self.entries.read_intentions(tenancy, *about, names)
             }
             Query::Chain { tenancy, service } => self.chain_parts(tenancy, service),
-            // Return the full listing for a change query.
-            // `acl::changes` derives the changes from it, because they depend on the caller's permissions.
+            // A change query returns the full listing here. `acl::changes` computes the changes later, because they depend on the caller's
+            // permissions.
             Query::Changes(query) => query::run_query(self, &query.listing, node_meta),
             Query::Merged(query) => self.merged(query, node_meta),
             Query::AllNamespaces { partition, query } => {

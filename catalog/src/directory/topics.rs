@@ -70,7 +70,7 @@ pub(crate) fn ingress_gateways() -> [Topic; 3] {
     [Topic::Addresses, TableTopic::Checks.into(), Topic::EveryConfigKind(EntryKind::IngressGateway)]
 }
 
-/// Topics that cover `topic` in every namespace, including those that do not exist yet.
+/// Widens `topic` to every namespace, including namespaces that do not exist yet.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other topics of a listing do not depend on its namespace"
@@ -109,8 +109,8 @@ pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[To
     }
 }
 
-/// The topics that `query` depends on. Whenever the result changes, the highest [`Store::topic_index`] of these topics advances. `narrowed`
-/// is true if rows are filtered by node metadata or a filter expression.
+/// Returns the topics that a blocking `query` must watch. Whenever its result changes, the highest [`Store::topic_index`] among them
+/// advances. `narrowed` is true if rows are filtered by node metadata or a filter expression.
 pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
     match query {
         Query::Nodes { tenancy, peer } => smallvec![Topic::Nodes(Scope::new(tenancy, peer).of_nodes())],

@@ -75,7 +75,8 @@ impl Store {
 
     /// The topics that a blocking `query` must watch, given the current state.
     pub(crate) fn peering_topics(&self, query: &PeeringQuery) -> SmallVec<[Topic; 2]> {
-        // Every proxy runs this query, so config entry changes must not wake it unless the partition has peers.
+        // If the partition has no trust bundles, do not watch config entries. Every proxy runs this query, so each config entry change
+        // would wake them all.
         if let PeeringQuery::TrustBundles { partition, .. } = query
             && self.peerings.in_partition(partition).all(|row| row.bundle.is_none())
         {
@@ -238,7 +239,8 @@ impl Store {
             return BTreeSet::new();
         }
         let mut peers = self.consumers_of(owner, service).peers;
-        // Look for discovery chains that depend on this service's `service-resolver` key: those are the chains that target the service.
+        // Add the peers of each exported discovery chain that targets this service. Such a chain depends on the service's
+        // `service-resolver` key.
         let resolver = (owner.clone(), EntryKey::new(EntryKind::ServiceResolver, service));
         for entry in self.chain_entries(home) {
             let more = self.consumers_of(&entry.tenancy, &entry.name).peers;

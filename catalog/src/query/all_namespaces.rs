@@ -13,7 +13,8 @@ pub fn spans_namespaces(query: &Query) -> bool {
     matches!(query, Query::Acl(AclQuery::Tokens { .. })) || with_tenancy(query, &Tenancy::default()).is_some()
 }
 
-/// Returns `query` with another tenancy. `None` if it is not a listing, or if its rows span several namespaces.
+/// Returns a copy of `query` for the tenancy `to`. Returns `None` if the query is not a listing, or if its rows can come from several
+/// namespaces.
 pub(crate) fn with_tenancy(query: &Query, to: &Tenancy) -> Option<Query> {
     let mut query = query.clone();
     let listing = if let Query::Merged(inner) = &mut query { &mut **inner } else { &mut query };

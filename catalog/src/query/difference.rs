@@ -26,7 +26,7 @@ use types::{
 /// The changes to a service's list of instances.
 #[derive(Debug)]
 pub struct InstanceChanges {
-    /// The changed rows as of the given index.
+    /// The changed rows, as they were at the index that the client last saw.
     pub before: QueryResult,
     /// The changed rows in their current state.
     pub after: QueryResult,
@@ -35,7 +35,7 @@ pub struct InstanceChanges {
 }
 
 impl Store {
-    /// Checks that changes since `index` can be computed, which requires that this state descends from the state at `index`.
+    /// Checks that the changes since `index` can be computed. Fails if `index` is in the future, or from before a snapshot restore.
     ///
     /// # Errors
     /// The reason for the discontinuity.
@@ -83,7 +83,7 @@ impl Store {
         else {
             return Err(Gap::Untracked);
         };
-        // Changes are unknown from before a table of imported rows was dropped, because that discarded its per-service Raft indexes.
+        // Report a gap if a table of imported rows was dropped after `since`. Its per-service indexes are gone, so the changes are unknown.
         if since < lowest_index(self, listing) {
             return Err(Gap::Compacted);
         }

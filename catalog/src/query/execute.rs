@@ -14,7 +14,7 @@ use types::{
     record::{CheckServiceNode, Map, status},
 };
 
-/// If the node given as `near` is among this many first results, it is moved to the front.
+/// An instance on the `near` node is moved to the front if it is within this many results of the top.
 const OWN_FIRST: usize = 10;
 
 /// Executes or explains a prepared query against the local state.
@@ -71,7 +71,7 @@ fn resolve(store: &Store, id_or_name: &str) -> Result<Option<Arc<PreparedQuery>>
     if !query.is_template() {
         return Ok(Some(query.clone()));
     }
-    // Reject a name that contains NUL, because it would be substituted into the template after the template was validated.
+    // Reject a name that contains NUL. The name is substituted into the template, and the result is not validated again.
     if id_or_name.contains('\0') {
         return Ok(None);
     }

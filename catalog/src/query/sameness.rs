@@ -21,7 +21,7 @@ const MEMBER_KINDS: [EntryKind; 2] = [EntryKind::SamenessGroup, EntryKind::Expor
 /// The tenancy and peer under which a group member's instances are stored.
 pub(crate) type Member = (Tenancy, PeerName);
 
-/// Topics that cover a lookup regardless of the group's members.
+/// The topics that a sameness group lookup can depend on, whichever members the group has.
 pub(crate) fn topics() -> SmallVec<[Topic; 2]> {
     let gateways = [EntryKind::TerminatingGateway, EntryKind::IngressGateway, EntryKind::ServiceDefaults];
     let kinds = MEMBER_KINDS.into_iter().chain(gateways).map(Topic::EveryConfigKind);

@@ -99,7 +99,7 @@ enum Table {
     Peerings,
 }
 
-/// The leading part of a snapshot, which can be computed only after all rows.
+/// The header of a snapshot. It precedes the rows, but can be computed only after all of them are written.
 #[derive(Clone, Copy, Debug)]
 pub struct Head {
     index: u64,
@@ -107,7 +107,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Encodes the head. Writes after the restore get indexes above all row indexes and above `index`.
+    /// Encodes the snapshot header. Writes after the restore get indexes above `index` and above every row's index.
     pub fn encode(self, index: u64) -> Vec<u8> {
         let mut start = Sink::default();
         start.put(&Record::Start {
@@ -121,7 +121,8 @@ impl Head {
 
 /// Writes rows as a snapshot, keeping only their names in memory.
 ///
-/// It derives what the rows imply: table indexes, partitions, namespaces, missing virtual IPs and the service names that peers export.
+/// It also generates the records that follow from the rows: table indexes, partitions, namespaces, missing virtual IPs and imported service
+/// names.
 pub struct Builder<W> {
     out: W,
     sink: Sink,
@@ -139,7 +140,7 @@ pub struct Builder<W> {
 }
 
 impl<W: Write> Builder<W> {
-    /// Creates a builder that writes everything except the snapshot's head, which [`Builder::finish`] returns.
+    /// Creates a builder that writes the snapshot's rows to `out`. The bytes that must precede them are returned by [`Builder::finish`].
     pub fn new(out: W) -> Self {
         Self {
             out,
@@ -238,7 +239,7 @@ impl<W: Write> Builder<W> {
         self.put(&record)
     }
 
-    /// Finishes the snapshot, and returns the head to prepend to the output. `index` must be at least the highest row index.
+    /// Finishes the snapshot, and returns the header to prepend to the output. `index` must be at least the highest row index.
     ///
     /// # Errors
     /// Writing fails.

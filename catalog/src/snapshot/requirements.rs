@@ -8,7 +8,8 @@ use crate::store::Store;
 use types::format::{FIRST, Requirement, of_snapshot};
 
 impl Store {
-    /// A lower bound on the storage format that this state requires, computed in constant time from the format 5 features in use.
+    /// Returns a lower bound on the storage format that this state requires. It runs in constant time, because it checks only for the
+    /// features of format 5.
     pub fn format_in_use(&self) -> u8 {
         let features = [
             (self.histories.0.len(), types::kv_history::FORMAT),

@@ -99,7 +99,7 @@ pub(super) fn released_format(record: &Record) -> u8 {
     }
 }
 
-/// Like [`Record::kind`], but gives each type of index record its own name.
+/// Like [`Record::kind`], but gives distinct names to the records that hold table metadata instead of rows.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other records that require a format are rows")]
 fn kind(record: &Record) -> &'static str {
     match record {

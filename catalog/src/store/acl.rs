@@ -60,7 +60,7 @@ fn anonymous() -> AclToken {
 }
 
 impl AclTable {
-    /// Whether the table was never written, so the state is compatible with older releases.
+    /// Whether the ACL table was never written. Such a table is left out of snapshots, so that older releases can read them.
     pub fn is_untouched(&self) -> bool {
         self.state == AclState::default()
     }
@@ -84,8 +84,8 @@ impl AclTable {
                 .map_or(self.index(&AclTopic::Policies).max(self.index(&AclTopic::Roles)), |i| i.modify);
         }
         let AclTopic::Token(accessor) = topic else { return self.state.changed[topic.place()] };
-        // If several accessor IDs differ only in case, a lookup may switch between their tokens,
-        // so use the table's index instead of the token's.
+        // Use the table's index if several accessor IDs differ only in case. The lookup may then switch to another token, whose own index
+        // could be lower.
         let only = self.tokens.get(accessor).filter(|_| self.capitalized.get(accessor).is_none());
         only.map_or(self.state.changed[0], |t| t.index.modify)
     }

@@ -41,7 +41,7 @@ struct KindIndex {
 /// The entries against which a change is validated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EntryScope {
-    /// Only the entries in the same tenancy.
+    /// Validate only against the entries in the same partition and namespace.
     Own,
     /// The entries of all tenancies.
     All,

@@ -16,8 +16,8 @@ use types::{
     record::{KeyRange, KvEntry},
 };
 
-/// The memory that a history record counts against the size limit, besides its key and value. All servers must prune alike, so it is fixed
-/// by storage format 5.
+/// The fixed overhead, in bytes, that each history record adds to the history's size. It is part of storage format 5, because all servers
+/// must prune the same records.
 const RECORD_BYTES: usize = 512;
 
 /// An undo record: one write of a KV key, with the version that the write replaced.
@@ -135,7 +135,7 @@ impl History {
         for undo in &purged {
             self.remove(key, undo.index);
         }
-        // The newest record also names the writer of the current value, so keep it and drop only the old value from it.
+        // Keep the key's newest record, but without its old value. That record also identifies who wrote the current value.
         if let Some(newest) = purged
             .last()
             .filter(|newest| !self.counts.contains_key(key) && (exists || newest.index > through))

@@ -36,7 +36,8 @@ pub(crate) struct PeeringIndexes {
     pub bundles: u64,
     /// Raft index at which a service was last imported or withdrawn, or gained or lost its mesh instances.
     pub imports: u64,
-    /// Index at which an empty table of imported rows was last dropped. Reads of imported rows report at least this index.
+    /// The last Raft index at which a table of rows imported from a peer became empty and was dropped. Reads of imported rows report at
+    /// least this index.
     pub dropped: u64,
 }
 
@@ -139,7 +140,7 @@ impl PeeringTable {
         changes.touch(TableTopic::Imports);
     }
 
-    /// Returns the existing row with the name of `given`, or a new one.
+    /// Returns the stored row of the peering that has the same name as `given`, or a new row if there is none.
     fn row_for(&self, index: u64, given: &Peering, dialer: bool) -> Result<PeeringRow, Str> {
         if given.id.is_empty() || given.name.is_empty() {
             return Err("a peering needs an ID and a name".into());

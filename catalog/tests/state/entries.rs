@@ -435,7 +435,7 @@ fn entries_of_several_owners_fit_together() {
         )
     };
     assert_eq!(change(&mut w, &here, defaults("api", "http")), CommandResponse::Bool(true));
-    // The first release did not validate against other namespaces.
+    // A write is validated against entries in other namespaces too. The first release skipped that validation.
     let CommandResponse::Refused(why) = change(&mut w, &here, to_shop()) else { panic!("was not refused") };
     assert!(why.contains("inconsistent protocols"), "{why}");
     assert_eq!(change(&mut w, &shop, defaults("api", "http")), CommandResponse::Bool(true));
@@ -479,7 +479,7 @@ fn a_gateways_links_to_other_namespaces_do_not_constrain_local_services() {
     let EntryBody::IngressGateway(b) = &mut edge.body else { panic!() };
     b.listeners[0].services[0].name.namespace = "shop".into();
     assert_eq!(change(&mut w, &here, edge), CommandResponse::Bool(true));
-    // Write as the first release did, with validation within one tenancy only.
+    // These writes use the first release's command, which is validated only within its own partition and namespace.
     put(&mut w, proxy_defaults("tcp"));
     put(&mut w, defaults("web", "tcp"));
 }
@@ -530,7 +530,7 @@ fn limits_refuse_new_entries_and_spare_stored_ones() {
     assert!(admit(&w, routes(20)).unwrap_err().contains("is too large"));
     assert_eq!(admit(&w, defaults("a\nb", "http")).unwrap_err(), "Name contains the control character '\\n'");
 
-    // An earlier release's log may contain both of these invalid entries.
+    // Store both invalid entries without validation, as an earlier release could have done.
     put(&mut w, routes(20));
     put(&mut w, defaults("a\nb", "http"));
     assert_eq!((admit(&w, routes(19)), admit(&w, defaults("a\nb", "tcp"))), (Ok(()), Ok(())));
@@ -606,7 +606,7 @@ fn modify_index_rises_with_the_status_and_never_falls() {
     };
     let mut w = World::default();
     let mut status_changes = 0;
-    // Visit every subset of the entries, in Gray code order. In each subset, add or remove every entry and then undo that.
+    // Visit every subset of the entries, in Gray code order. From each subset, also toggle every entry twice, which restores the subset.
     for step in 1..1_usize << entries.len() {
         for toggled in entries.iter().flat_map(|e| [e, e]).chain([&entries[step.trailing_zeros() as usize]]) {
             let before = list(&w);

@@ -66,7 +66,7 @@ fn write(entry: ConfigEntry, cas: Option<u64>) -> Command {
     Command::ConfigEntrySet { entry: Box::new(entry), cas }
 }
 
-/// The command that a format 3 agent would send for this change.
+/// Builds the command that an agent on storage format 3 would send for `change`.
 fn as_format_3(w: &World, change: ExportChange) -> Command {
     let mut set = open(w);
     set.apply(&command(change, ""), w.index + 1);

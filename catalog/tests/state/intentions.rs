@@ -52,7 +52,8 @@ fn intentions_for_all_namespaces_reach_each_namespace_of_their_partition() {
         let body = ServiceIntentions { sources: vec![source], ..Default::default() };
         entry(name, EntryBody::ServiceIntentions(Box::new(body)))
     };
-    // Earlier releases rejected the first of these entries during apply, so replaying their logs must reject it too.
+    // These entries must be rejected when applied. Earlier releases rejected the first one, and replaying their logs must give the same
+    // result.
     for (owner, entry) in
         [(&all, deny("*", 4)), (&all, deny("db", 1)), (&Tenancy::new("far", "*"), deny("*", 1))]
     {

@@ -132,7 +132,7 @@ fn a_peer_cannot_add_roots_to_the_trust_domain_of_another() {
     let mut w = world();
     w.all([command(bundle("east", "a.consul", "A"))]);
     assert!(refusal(&mut w, bundle("west", "A.consul", "forged")).contains("belongs to peer \"east\""));
-    // Two peerings with the same remote cluster.
+    // Two peerings may share a trust domain if they present the same roots, as when both lead to one remote cluster.
     w.all([command(bundle("west", "a.consul", "A"))]);
     assert_eq!(w.peering(bundle("west", "a.consul", "forged")), NO);
     assert_eq!(w.peering(bundle("east", "a.consul", "B")), NO);

@@ -39,7 +39,8 @@ fn unknown_tags_are_stored_and_require_format_4_while_they_exist() {
     assert_eq!((listed(&w), w.store.format()), (Vec::new(), 1));
 }
 
-/// The config entry table remembers every kind that it has ever stored, and storage format 2 cannot decode the newer kind.
+/// The config entry table records every kind that it has ever stored. Even a deleted entry of a newer kind therefore rules out storage
+/// format 2.
 #[test]
 fn a_deleted_entry_of_a_newer_kind_still_requires_its_format() {
     let mut w = World::default();

@@ -52,7 +52,7 @@ fn restoring_from_an_older_or_longer_log_never_lowers_an_index() {
         let (_, seen) = value(&w, "other");
         stage(&mut w, "r", &saved);
         assert_eq!(value(&w, "other").0.as_deref(), Some("19"), "nothing is replaced yet");
-        // A server that starts from a snapshot taken mid-restore reaches the same state.
+        // A server that starts from a Raft snapshot taken in the middle of a restore reaches the same state.
         let bytes: Vec<u8> = snapshot::Writer::new(w.store.clone()).flatten().collect();
         let mut other =
             World { store: snapshot::restore(&*bytes).unwrap(), index: w.index, ..World::default() };
@@ -78,8 +78,8 @@ fn restoring_from_an_older_or_longer_log_never_lowers_an_index() {
         let before = value(&w, "k").1;
         assert_eq!(commit(&mut w, "r2", again.len()), CommandResponse::Ok);
         assert!(value(&w, "k").1 > before);
-        // Check that tombstones are still reaped.
-        // Reaping takes a log index, but after this restore the rows' indexes are higher than the log's.
+        // Check that tombstones are still reaped after a restore. The reap command carries a log index, which is now lower than the rows'
+        // indexes.
         w.kv(KvOp::Delete { key: "k".into() });
         let up_to = w.index;
         w.apply(Command::ReapTombstones { up_to });
@@ -167,7 +167,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Incremental loading must agree with `Store::apply`, which servers of earlier releases use for the same log.
+    /// Loading restore chunks incrementally must give the same result as `Store::apply`, which older servers use for the same log.
     #[test]
     fn loading_chunks_as_they_arrive_changes_no_result(steps in proptest::collection::vec(step(), 1..40)) {
         let mut from = World::default();

@@ -30,7 +30,7 @@ fn agrees_with_restore_on_every_truncation_and_flipped_byte() {
     }
 }
 
-/// Without a special check, a run of zero bytes would parse as empty frames with correct checksums.
+/// Zero bytes must be rejected explicitly, because they would parse as empty frames with correct checksums.
 #[test]
 fn zeros_are_refused_at_once_even_behind_a_header() {
     for header in [0, SNAPSHOT_MAGIC.len() + 2] {

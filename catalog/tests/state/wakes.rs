@@ -1,6 +1,6 @@
-//! Tests that a blocking query whose result is unchanged is not woken and keeps its index, except in the cases listed in [`COARSE`].
+//! Tests that a blocking query is woken only if its result changes. [`COARSE`] lists the known exceptions.
 //!
-//! The random command sequences have fixed seeds, so the list is exact: an unlisted wakeup fails the test, and so does an unused exception.
+//! The random command sequences have fixed seeds. The test therefore fails on an unused exception as well as on an unlisted wakeup.
 //! `properties.rs` tests for missed wakeups.
 
 use crate::support::{
@@ -23,7 +23,7 @@ use types::{
 /// The number of random command sequences, and the maximum length of each.
 const HISTORIES: usize = 400;
 const COMMANDS: usize = 40;
-/// The topic name reported when a result's index advanced although no real topic woke the query.
+/// A placeholder topic name. It is reported when a query's index advanced although none of its topics woke it.
 const INDEX: &str = "(index)";
 
 /// An accepted spurious wakeup: the query kinds (see [`kind`]), the topic and the reason.
@@ -213,7 +213,7 @@ fn takes_meta(query: &Query) -> bool {
     )
 }
 
-/// Whether the command has several writes that may cancel out. Those writes are tested individually instead.
+/// Whether the command contains several writes, which could cancel each other out. The test checks such writes individually instead.
 fn is_compound(command: &Command) -> bool {
     match command {
         Command::Batch(_) | Command::Txn { .. } | Command::ReplicateFederationStates { .. } => true,
@@ -291,7 +291,8 @@ fn no_query_is_woken_spuriously() {
                     .filter(|t| changes.touches(t))
                     .map(topic)
                     .collect();
-                // A missing object reports the index of the last deletion, which advances without a wakeup.
+                // Count an index that advanced without a wakeup, unless the object is missing. A missing object reports the index of the
+                // last deletion, which may advance that way.
                 if by.is_empty() && new_index > old_index && !is_absent(new) {
                     by.push(INDEX.to_owned());
                 }

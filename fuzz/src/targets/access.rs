@@ -17,8 +17,8 @@ pub(super) fn acl_rules(input: &[u8]) {
     }
 }
 
-/// Checks access to the resource that each rule names. Rule order must not matter, `write` must imply `read`, and an exact `deny` must win.
-/// A namespace's policy must grant nothing in another partition.
+/// Checks invariants for the resource that each ACL rule names. Rule order must not matter, `write` must imply `read`, and an exact `deny`
+/// must win. A namespace's policy must grant nothing in another partition.
 fn check(rules: &[Rule], home: &Tenancy, defaults: Defaults) {
     let (rights, reversed) =
         (Authorizer::new(rules, defaults), Authorizer::new(rules.iter().rev(), defaults));

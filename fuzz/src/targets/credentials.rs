@@ -59,7 +59,7 @@ pub(super) fn jwks(input: &[u8]) {
         });
         signed.is_some_and(|signed| keys.iter().take(2).any(|key| key.verifies(&signed)))
     };
-    // Ignore the result: the input chooses both the key and the signature, so verification may legitimately succeed.
+    // Check only that verification does not panic. It may legitimately succeed, because the fuzzer chooses both the key and the signature.
     verifies(&String::from_utf8_lossy(algorithm), signature);
     for field in ["k", "n", "x"] {
         let Some(Ok(secret)) = json["keys"][0][field].as_str().map(|text| BASE64.decode(text)) else {
@@ -131,7 +131,7 @@ impl Fetch for Provider {
     }
 }
 
-/// Whether a server accepts the token. Uses `auto_config`, which verifies tokens and maps claims like a `jwt` auth method.
+/// Whether a server accepts the JWT. It is checked through `auto_config`, which verifies JWTs and maps claims as a `jwt` auth method does.
 fn server_accepts(pair: &Ed25519KeyPair, token: &str) -> bool {
     let config = json!({
         "JWKSURL": "https://idp.invalid/keys", "JWTSupportedAlgs": ["EdDSA"], "BoundIssuer": "idp", "BoundAudiences": ["web"],

@@ -88,7 +88,8 @@ pub(super) fn tls_preface(input: &[u8]) {
         None
     };
     let whole = read(input.len().max(1));
-    // Compare only inputs below the size limit. Above it, the result depends on which chunk crosses the limit.
+    // Check that chunking does not affect the result. This holds only below the size limit, because above it the result depends on which
+    // chunk crosses the limit.
     if input.len() < gateway::hello::HELLO_BYTES_MAX {
         for step in [1, 2, 61] {
             assert_eq!(read(step), whole, "in pieces of {step}");

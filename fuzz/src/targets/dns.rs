@@ -76,8 +76,8 @@ fn question(name: &str, kind: u16) -> Vec<u8> {
     [&[0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0], name.wire(), &kind.to_be_bytes(), &[0, 1]].concat()
 }
 
-/// Input: a recursor's response for `db.example`, without its ID. It must be forwarded unchanged or not at all, and responses that
-/// include its records must pass [`check`].
+/// Input: a recursor's response for `db.example`, without its ID. The server must forward it unchanged or not at all. Any response that
+/// includes its records must pass [`check`].
 pub(super) fn recursor_answer(input: &[u8]) {
     for (name, kind) in
         [("db.service.consul", rtype::A), ("db.service.consul", rtype::SRV), ("n3.node.consul", rtype::ANY)]

@@ -4,7 +4,8 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::{collections::BTreeMap, hash::Hasher as _, time::Duration};
 
-/// Builds a member of an unencrypted gossip pool. Do not change its `name`, `addr` or `bump`: the corpus's packets depend on them.
+/// Builds a member of an unencrypted gossip pool. Do not change its `name`, `addr` or `bump`, because the packets in the fuzz corpus depend
+/// on them.
 fn member() -> gossip::Core {
     let config = gossip::CoreConfig {
         name: "n1".into(),
@@ -24,7 +25,7 @@ fn member() -> gossip::Core {
     gossip::Core::new(config, Duration::ZERO, ChaCha8Rng::seed_from_u64(1)).expect("a member")
 }
 
-/// Adds the checksum of an unencrypted packet in the pool of [`member`].
+/// Prepends the header and checksum of an unencrypted gossip packet, so that the node built by [`member`] accepts `content`.
 fn seal(content: &[u8]) -> Vec<u8> {
     let mut hasher = fnv::FnvHasher::default();
     for part in [b"praetor gossip 1\x01l\0", content] {
@@ -34,7 +35,8 @@ fn seal(content: &[u8]) -> Vec<u8> {
     [&[0x10][..], &hasher.finish().to_be_bytes(), content].concat()
 }
 
-/// Input: packets, delivered one per second, both raw and with a valid checksum. No packet may remove the member from its own table.
+/// Input: gossip packets, delivered one per second, both as they are and with a valid checksum. No packet may make the node drop itself
+/// from its member list.
 pub(super) fn gossip_packet(input: &[u8]) {
     let (mut core, from) = (member(), ([10, 0, 0, 1], 2).into());
     let mut now = Duration::ZERO;

@@ -68,11 +68,12 @@ pub(super) fn http_head(input: &[u8]) {
         let classes = memchr::memmem::find_iter(&received, "HTTP/1.").filter_map(|at| received.get(at + 9));
         classes.filter(|class| **class != b'1').map(|class| char::from(*class)).collect::<String>()
     });
-    // Allow either list of statuses to end early, because hyper closes the connection if an unread body has not fully arrived.
+    // Accept one run's statuses being a prefix of the other's. hyper closes the connection early if an unread request body has not fully
+    // arrived.
     assert!(whole.starts_with(&cut) || cut.starts_with(&whole), "status classes {whole} and {cut}");
 }
 
-/// Builds an HTTP request from a short form: a line with the method and target, headers, an empty line and the body.
+/// Builds an HTTP/1.1 request from the fuzzer's input. The input is `METHOD TARGET`, header lines, an empty line and the body.
 pub(super) fn frame(request: &[u8]) -> Vec<u8> {
     let (head, body) = split_once(request, b"\n\n").unwrap_or((request, b""));
     let mut lines = head.split(|byte| *byte == b'\n');
@@ -101,7 +102,7 @@ fn check_requests(requests: &[&[u8]]) {
     }
 }
 
-/// Input: requests in the short form of [`frame`]. They must pass [`check_requests`].
+/// Input: HTTP requests in the format that [`frame`] accepts. They must pass [`check_requests`].
 pub(super) fn http_request(input: &[u8]) {
     check_requests(&parts(input));
 }

@@ -55,7 +55,7 @@ static STATE: LazyLock<Store> = LazyLock::new(|| {
     store
 });
 
-/// Reads the data that [`RULES`] grant no write access to.
+/// Reads the data that a token with [`RULES`] must not be able to change.
 fn protected(store: &Store) -> [QueryResult; 7] {
     let (tenancy, peer) = (Tenancy::default, Default::default);
     [
@@ -76,13 +76,14 @@ fn protected(store: &Store) -> [QueryResult; 7] {
     .map(|query| catalog::run_query(store, &query, &[]).0)
 }
 
-/// Input: requests in the short form of [`frame`], without a token. No response may contain [`SECRET`], and no [`protected`] data may
-/// change.
+/// Input: HTTP requests in the format that [`frame`] accepts, sent without a token. No response may contain [`SECRET`], and no
+/// [`protected`] data may change.
 pub(super) fn http_acl(input: &[u8]) {
     let has_secret = |bytes: &[u8]| {
         [SECRET, &STANDARD.encode(SECRET)].iter().any(|text| find(bytes, text.as_bytes()).is_some())
     };
-    // Skip inputs that contain the secret, which the fuzzer can learn from comparison operands.
+    // Skip an input that contains the secret, because a response could simply echo it. The fuzzer can learn the secret by tracing
+    // comparisons.
     if has_secret(input) {
         return;
     }

@@ -93,8 +93,8 @@ async fn exchange(input: &[u8]) -> io::Result<Vec<u8>> {
     assert_eq!(proxy.apply(plan(directory.path())).await, []);
     let mut client = UnixStream::connect(directory.path().join("in")).await?;
     client.write_all(input).await?;
-    // Keep the connection open for a while, since closing it cancels its requests. This thread serves all sockets, so each yield
-    // lets the proxy make progress.
+    // Keep the connection open for a while, because closing it cancels its requests. The proxy runs on this same thread, so yielding lets
+    // it make progress.
     for _ in 0..32 {
         tokio::task::yield_now().await;
     }
@@ -106,8 +106,10 @@ async fn exchange(input: &[u8]) -> io::Result<Vec<u8>> {
     Ok(response)
 }
 
-/// Input: the bytes of an HTTP/1 or HTTP/2 connection. The application must get only well-formed, normalized requests that the
-/// intentions allow, without a client-chosen identity. The proxy must become idle once the client disconnects.
+/// Input: the bytes of an HTTP/1 or HTTP/2 connection. The application must receive only well-formed, normalized requests that the
+/// intentions allow.
+///
+/// The client must be unable to forge its identity. The proxy must become idle once the client disconnects.
 pub(super) fn proxy_request(input: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(exchange(input)).expect("the temporary directory can hold sockets");

@@ -35,7 +35,8 @@ fn round_trips<T: Serialize + DeserializeOwned>(message: &[u8]) -> Option<T> {
     let tagged = |value: &T| codec::encode_as(TAGGED, value).expect("what was decoded can be encoded");
     let again: T = codec::decode(&tagged(&value)).expect("what was encoded can be decoded");
     assert_eq!(tagged(&again), tagged(&value), "round trip");
-    // For the positional layout, check only that nothing panics. It need not round-trip values that no API accepts.
+    // For the positional encoding, check only that nothing panics. It need not round-trip, because the fuzzer produces values that no API
+    // accepts.
     let _ = codec::decode::<T>(&codec::encode(&value).expect("what was decoded can be encoded"));
     Some(value)
 }

@@ -37,8 +37,10 @@ fn in_catalog(store: &Store) -> NodeState {
     }
 }
 
-/// Input: service or check definitions in the HTTP API's format. A rejected definition must change nothing, and no definition may add a
-/// script check. The catalog must accept whatever the agent accepted, and must match the agent after one sync.
+/// Input: service or check definitions in the HTTP API's format. A rejected definition must change nothing, and none may add a script
+/// check.
+///
+/// After one anti-entropy sync, the catalog must hold exactly what the agent accepted.
 pub(super) fn http_service(input: &[u8]) {
     let (mut registry, mut store) = (registry(), Store::new());
     let (token, tenancy) = (SecretToken::default(), Tenancy::default);

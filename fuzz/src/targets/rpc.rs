@@ -13,8 +13,10 @@ use rpc::{
 use std::{sync::Arc, time::Duration};
 use types::codec;
 
-/// Input: frames without length prefixes, sent to servers with and without ACLs. Every response must decode, and the resulting state
-/// must survive a snapshot. The raw input is also passed to the client's decoder.
+/// Input: RPC frames without length prefixes, sent to servers with and without ACLs. Every response must decode, and the resulting state
+/// must survive a snapshot.
+///
+/// The raw input is also passed to the client's decoder.
 pub(super) fn rpc_frame(input: &[u8]) {
     let mut raw = BytesMut::from(input);
     while let Ok(Some(frame)) = take_frame(&mut raw) {

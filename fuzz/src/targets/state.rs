@@ -20,7 +20,7 @@ fn apply_atomically(store: &mut Store, command: &Command) -> (CommandResponse, C
     let mut unchanged = store.clone();
     let (response, changes) = apply(store, command);
     let failed = match &response {
-        // Exempt a restore in progress, because a failed restore changes the state by discarding its chunks.
+        // A refused command must leave the state unchanged, except during a restore. A failed restore discards its staged chunks.
         CommandResponse::Refused(_) => !unchanged.is_restoring(),
         CommandResponse::Txn(answer) => !answer.errors.is_empty(),
         _ => false,

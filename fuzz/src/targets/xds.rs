@@ -71,7 +71,7 @@ impl xds::Agent for Agent {
     }
 }
 
-/// The responses to the requests of one stream, which are sent 100 ms apart.
+/// Sends `requests` on one xDS stream, 100 ms apart, and returns the responses.
 async fn exchange(requests: &[&[u8]]) -> Vec<DeltaDiscoveryResponse> {
     let server = Server::start(rpc::AccessConfig::default());
     let agent_context = mesh::AgentContext { datacenter: "dc1".into(), ..Default::default() };
@@ -96,8 +96,9 @@ async fn exchange(requests: &[&[u8]]) -> Vec<DeltaDiscoveryResponse> {
     responses
 }
 
-/// Input: protobuf requests. The server must go quiet once the proxy does, and never repeat a nonce. Resources must match Envoy's schema,
-/// and no response may both send and remove a resource.
+/// Input: xDS requests in protobuf. The server must stop sending once the proxy does, and must never repeat a nonce.
+///
+/// Resources must match Envoy's schema, and no response may both send and remove a resource.
 pub(super) fn xds_request(input: &[u8]) {
     let mut nonces = BTreeSet::new();
     for response in simulate(exchange(&parts(input))) {

@@ -107,7 +107,7 @@ fn endpoints() -> Result<BTreeMap<String, BTreeSet<String>>> {
 fn no_endpoint_reveals_or_changes_data_without_permission() -> Result<()> {
     let cluster = datacenter()?;
     let (server, client) = (&cluster.nodes[0], &cluster.nodes[3]);
-    // consul-k8s reads the anonymous token by its secret.
+    // The secret `anonymous` must return the anonymous token, because consul-k8s reads it that way.
     let own = |token| ask(client, "GET", "/v1/acl/token/self", "", token).status;
     ensure!((own(""), own("anonymous")) == (403, 200));
     let meta = json!({"m": HIDDEN});
@@ -149,7 +149,8 @@ fn no_endpoint_reveals_or_changes_data_without_permission() -> Result<()> {
                         answer.body
                     );
                 }
-                // Skip streams, which never end, and writes, which would succeed.
+                // Repeat the request with the management token, to check that it can reveal the data. Skip streams, which never end, and
+                // writes, which would succeed.
                 if method == "GET" && !path.contains("/monitor") && !path.contains("/stream") {
                     seen += usize::from(reveals(&ask(node, "GET", &path, "", MANAGEMENT).body));
                 }

@@ -68,7 +68,7 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
         ),
     );
 
-    // With another node's intro token, the client keeps waiting until it is stopped.
+    // Given another node's intro token, the client is denied its configuration, and keeps waiting until it is stopped.
     issue("client2")?;
     server.start()?;
     client.start()?;
@@ -153,7 +153,7 @@ fn a_running_client_follows_its_server_through_rebuilds() -> Result<()> {
     first.start()?;
     synced(first, client)?;
 
-    // The next server has a different gossip port, so the client can find it only through `server_addresses`.
+    // Switch to a second server with a different gossip port. The client can then find it only through `server_addresses`.
     first.kill();
     configure(second, &format!("ports {{ serf_lan = {} }}", second.wan().port()));
     second.start()?;

@@ -120,7 +120,8 @@ fn command(dir: &Path) -> Result<Command> {
         .env("HOME", dir)
         .env("ARM_SUBSCRIPTION_ID", "shop")
         .env("GCE_METADATA_HOST", MOCK);
-    // Set an HTTP proxy that never responds, to catch metadata requests that wrongly use it. Google's library would, even for loopback.
+    // Set an HTTP proxy that never responds, to detect metadata requests that wrongly go through it. By default, Google's library uses the
+    // proxy even for loopback.
     command.env("HTTP_PROXY", format!("http://{SILENT}"));
     for variable in [
         "AWS_ENDPOINT_URL",

@@ -66,7 +66,7 @@ fn go_client_suite() -> Result<()> {
     suite(&PACKAGES, std::env::var("PRAETOR_GO_RUN").ok().as_deref(), &TIMED).map(drop)
 }
 
-/// `.config/nextest.toml` makes this test run alone.
+/// Runs the timing-sensitive Go tests. `.config/nextest.toml` makes this test run alone.
 #[test]
 fn go_client_timed_tests() -> Result<()> {
     let ran = suite(&PACKAGES[..1], Some(&format!("^({})$", TIMED.join("|"))), &[])?;

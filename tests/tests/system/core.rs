@@ -36,8 +36,8 @@ fn lives(node: &Node, id: &str) -> Option<bool> {
     Some(!node.get(&format!("/v1/session/info/{id}?consistent"))?.as_array()?.is_empty())
 }
 
-/// A session expires at twice its TTL after the last renewal, or when its node fails, and never earlier.
-/// Its lock is then free once the lock-delay has passed.
+/// A session ends twice its TTL after the last renewal, or when its node fails, and never earlier. Its lock can be acquired again once the
+/// lock delay has passed.
 #[test]
 fn sessions_end_in_time_and_with_their_node() -> Result<()> {
     let mut cluster = cluster(3, 1)?;
@@ -183,7 +183,7 @@ fn a_read_is_followed_by_events_and_resumed() -> Result<()> {
     }
     let bad = server.call("GET", "/v1/kv/a?watch=sometimes", "");
     ensure!(bad.status == 400 && bad.body.contains("sometimes"), "{}", bad.body);
-    // A deletion produces an event, although the deleted object has no index.
+    // Deleting the watched object sends an event, even though no object remains to supply a new index.
     let made = server.call("POST", "/v1/query", r#"{"Name":"gone","Service":{"Service":"web"}}"#);
     let made: Value = serde_json::from_str(&made.body)?;
     let path = format!("/v1/query/{}", made["ID"].as_str().context("no id")?);
@@ -288,7 +288,7 @@ fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
     let end = now() + FLOOD;
     let (served, refused) = (AtomicU32::new(0), AtomicU32::new(0));
     let is_flooded = || refused.load(Relaxed) > served.load(Relaxed) / 10;
-    // On a busy host the clients may be too slow to overload the servers at first, so keep going until a server's limit is exceeded.
+    // Extend the flood until a server's limit is exceeded. On a busy host, the clients may be too slow to overload the servers at first.
     let should_continue = || now() < end || (!is_flooded() && now() < end + FLOOD * 20);
     let client = |node: &Node, method: &str| -> Result<()> {
         while should_continue() {
@@ -362,7 +362,8 @@ fn a_prepared_query_fails_over_to_a_partition_only_if_it_exports_the_service() -
     Ok(())
 }
 
-/// A session depends on `serfHealth` in addition to its `Checks`. The exception is an external node, which has no `serfHealth` check.
+/// A session is tied to `serfHealth` as well as to the checks that it lists. This does not apply on an external node, which has no
+/// `serfHealth` check.
 #[test]
 fn a_session_with_checks_depends_on_gossip_where_it_can() -> Result<()> {
     let cluster = cluster(3, 0)?;

@@ -57,11 +57,11 @@ fn a_wiped_server_catches_up_and_votes_again() -> Result<()> {
     std::fs::remove_dir_all(node.data_dir())?;
     node.start()?;
     let node = cluster.node(&lost)?;
-    // The wiped server reports a leader once it has caught up. Until then, it forwards stale reads.
+    // Wait until the wiped server has caught up, which it shows by reporting a leader. Before that, it would forward the stale read below.
     let caught_up = || node.get("/v1/status/leader").filter(|leader| leader != "");
     wait_for("the empty server to catch up", caught_up).with_context(|| cluster.logs())?;
     ensure!(node.get("/v1/kv/before?stale").is_some());
-    // The wiped server has caught up and counts towards the quorum. When another server dies, the new leader has all writes.
+    // Check that the wiped server counts towards the quorum again: writes succeed with another server down, and survive a leader change.
     cluster.node_mut(&other)?.kill();
     wait_for("a write with the server that was empty", || put(cluster.node(&leader).ok()?, "after"))
         .with_context(|| cluster.logs())?;

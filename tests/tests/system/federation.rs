@@ -151,7 +151,8 @@ fn servers_are_unreachable_directly(world: &World) -> Result<()> {
     for port in [8300, 8301, 8302, 8500, 8501, 8502, 8600] {
         ensure!(!reach(net.wan(1), port)?, "port {port} of dc1 is reached from dc2");
     }
-    // dc1's servers have the same private addresses as dc2's, so dialing them directly would reach a local server.
+    // Check that dc1's and dc2's servers have the same private addresses. They therefore cannot reach each other except through the
+    // gateways.
     let members = world.of("dc1-s1")?.get("/v1/agent/members?wan=1").context("members")?;
     let at = |name: &str| {
         let list = members.as_array()?;

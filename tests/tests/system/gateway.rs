@@ -416,12 +416,13 @@ fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
     let old = Gateway::start(&agent, &[&socket])?;
     let name = moves_to(&agent, &old, "one")?;
 
-    // Simulate an agent that still serves cached reads, but fails requests for the gateway's proxy configuration.
+    // Simulate an agent that fails requests for the gateway's proxy configuration, but still serves cached reads.
     let cut_off = TcpListener::bind("127.0.0.1:0")?;
     let address = format!("-http-addr={}", cut_off.local_addr()?);
     let _new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &address])?;
     let mut refused_plans = 0;
-    // Refuse 8 requests for the configuration. With backoff, this outlasts the time that a gateway waits for it in a normal start.
+    // Fail 8 requests for the proxy configuration. With backoff, that takes longer than a gateway normally waits for its configuration at
+    // startup.
     while refused_plans < 8 {
         let mut stream = cut_off.accept()?.0;
         let line = read_text(&mut stream, 18)?;

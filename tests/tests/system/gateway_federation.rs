@@ -49,7 +49,8 @@ impl Datacenter {
             .output()?;
         ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         let p = free_ports(6)?;
-        // The secondary's settings enable no verification, as in older configurations. Tunnels use mutual TLS regardless.
+        // The secondary's TLS settings enable no certificate verification, as in older configurations. Its gateway tunnels must still use
+        // mutual TLS.
         let (ca, cert, key) = (
             "ca_file = \"consul-agent-ca.pem\"",
             format!("cert_file = \"{name}-server-consul-0.pem\""),

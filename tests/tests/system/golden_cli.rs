@@ -53,7 +53,7 @@ fn recorded_command_lines() -> Result<()> {
         }
     });
 
-    // Count separately the passing cases in a group that is known to fail. Some pass only by chance, because they expect an error.
+    // `by_chance` counts the passing cases in groups that are known to fail. Such a case may pass only because it expects an error.
     let (mut passed, mut by_chance, mut open) = (0, 0, 0);
     for (group, outcome) in results.into_inner().unwrap() {
         if group_gaps.contains(group) && outcome.iter().all(|(_, diff)| diff.is_empty()) {

@@ -61,7 +61,7 @@ fn datacenter() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// A replacement machine joins before the old one is detected as dead. Then the leader changes, and finally the old machine returns.
+/// A replacement machine joins before the old one is detected as dead. The test then changes the leader and restarts the old machine.
 #[test]
 fn a_replaced_machine_is_served_at_its_new_address_alone() -> Result<()> {
     let mut cluster = datacenter()?;
@@ -105,13 +105,13 @@ fn a_renamed_agent_is_healthy_all_along() -> Result<()> {
         let observer = cluster.node("server1")?;
         let mut seen = Vec::new();
         let renamed = || {
-            // The rename may happen between two of these queries.
+            // Query the new name both before and after the former one, because the node may be renamed between two queries.
             let status = [name, former, name].iter().find_map(|n| serf(observer, n));
             let status = status.unwrap_or_else(|| "none".into());
             if seen.last() != Some(&status) {
                 seen.push(status);
             }
-            // Once the gossip member list has only the new name, the leader has seen all events of the rename.
+            // Wait until the gossip member list has only the new name. By then the leader has seen all events of the rename.
             let members = observer.get("/v1/agent/members")?;
             let has = |n: &str| members.as_array().is_some_and(|all| all.iter().any(|m| m["Name"] == n));
             (has(name) && !has(former) && names(observer)?.contains(&name.to_owned())).then_some(())
@@ -140,7 +140,8 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// An agent on a cloned machine registers nothing while the original is alive, and logs why. It takes over once the original stops.
+/// An agent on a cloned machine registers nothing while the original agent is alive, and logs the reason. It takes over once the original
+/// stops.
 #[test]
 fn a_clone_leaves_the_originals_services_intact() -> Result<()> {
     let mut cluster = datacenter()?;
@@ -176,7 +177,7 @@ fn a_clone_with_the_same_name_waits_for_the_original_to_end() -> Result<()> {
     wait_dns(&cluster, "api.service.consul", &["127.0.0.5"])
 }
 
-/// A cloned server exits before it can vote as the original, and does not restart without operator intervention.
+/// A server with a copy of another server's identity exits before it can vote. It does not start again without operator intervention.
 #[test]
 fn a_cloned_server_exits() -> Result<()> {
     cloned_server_ends("client2")

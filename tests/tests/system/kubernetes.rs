@@ -40,7 +40,7 @@ fn annotated_pods_join_the_mesh_after_helm_install() -> Result<()> {
     }
     let Some(proxy) = either_proxy()? else { return Ok(()) };
     passes(downloading_command(&file("lab")).arg("fetch"))?;
-    // The image takes both binaries from one directory.
+    // Pass the directory of `praetor-k8s`, because the image build takes both binaries from one directory.
     let envoy = (proxy != binary()?).then_some([Path::new("--envoy"), &proxy]);
     let k8s = k8s_binary()?;
     let binaries = k8s.parent().context("praetor-k8s has no directory")?;

@@ -320,8 +320,8 @@ fn pods(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// `login` signs with the instance's credentials. The metadata service and AWS are local mocks, and every setting that could lead to
-/// another host is overridden.
+/// Checks that `login` signs its AWS request with the instance's credentials. The metadata service and AWS are local mocks, and every
+/// setting that could lead to another host is overridden.
 fn by_command(cluster: &Cluster, web: &str, answers: &Answers) -> Result<()> {
     const ROLES: &str = "/latest/meta-data/iam/security-credentials/";
     set(answers, "PUT /latest/api/token", "session".into());

@@ -140,7 +140,7 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     let refused = call(new.cluster.nodes[0].http(), "POST", "/v1/query?keep-id", &chosen, SECRET);
     ensure!(refused.status == 403 && refused.body.contains("acl:write"), "{refused:?}");
 
-    // A copy with a token that can read only part of the data deletes nothing.
+    // If the source token can read only part of the data, the copy must not delete anything.
     expect(
         forward(&["-source-token", SECRET, "-overwrite"])?,
         2,
@@ -161,7 +161,8 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     printed(&format!("delete token {ACCESSOR}")).and_then(|_| printed("delete kv app/a"))?;
     ensure!(new.status("/v1/acl/token/self", SECRET) == 403 && new.has("/v1/kv/app/b?raw", "moved"));
 
-    // With many keys, `-follow` reads only the changed ones. Its status must still include the earlier conflict and the total count.
+    // Add enough keys that `-follow` reads only the changed ones. Its status line must still show the earlier conflict and the total object
+    // count.
     let set = |n: usize| json!({"KV": {"Verb": "set", "Key": format!("many/{}/{n}", n / 10), "Value": ""}});
     for first in [0, 100, 200] {
         old.send("PUT", "/v1/txn", &(first..first + 100).map(set).collect())?;

@@ -186,7 +186,7 @@ audit { enabled = true sink "all" { type = "file" format = "json" path = "./audi
 fn lines_for_the_journal_carry_a_priority() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let path = dir.path().join("output");
-    // The first flag fails before logging is set up, and the second fails afterwards.
+    // Both flags make the agent exit with an error: the first before logging is set up, and the second afterwards.
     for (flag, message) in [("-log-level=loud", "==> "), ("-pid-file=.", "[ERROR]")] {
         for connected in [true, false] {
             let output = File::create(&path)?;

@@ -6,7 +6,8 @@ use harness::cluster::{Cluster, Node, wait_for};
 const FAST_WAN: &str =
     r#"retry_interval_wan = "1s" gossip_wan { probe_interval = "500ms" probe_timeout = "250ms" }"#;
 
-/// Starts a single-server datacenter. It rejects LAN joins, because the example's `retry_join` would merge it with the other servers.
+/// Starts a single-server datacenter that accepts no LAN joins. Otherwise the example configuration's `retry_join` would merge it with the
+/// other servers.
 fn start(cluster: &mut Cluster, name: &str, datacenter: &str, join: &[&str]) -> Result<()> {
     let node = cluster.node_mut(name)?;
     let hcl = format!(

@@ -56,7 +56,7 @@ fn operator_recover_makes_the_last_server_the_datacenter() -> Result<()> {
     let mut cluster = lost_two()?;
     let dir = cluster.nodes[2].data_dir();
     let dir = dir.to_string_lossy();
-    // The lone server cannot elect a leader, and recovery must not rewrite its log while it runs.
+    // Start the remaining server alone. It must not accept writes, and `operator recover` must refuse to run while it is up.
     cluster.nodes[2].start()?;
     wait_for("the agent", || cluster.nodes[2].get("/v1/agent/self"))?;
     ensure!(cluster.nodes[2].call("PUT", "/v1/kv/x", "x").status != 200, "a write without a quorum");
@@ -78,7 +78,7 @@ fn operator_recover_makes_the_last_server_the_datacenter() -> Result<()> {
 #[test]
 fn without_a_leader_stale_reads_come_from_the_server_that_has_its_data() -> Result<()> {
     let mut cluster = lost_two()?;
-    // Read the oldest key, because the restarted server may not know that the last writes are committed.
+    // The test reads the first key that was written, because the restarted server may not know that the last writes are committed.
     let (path, name) = ("/v1/kv/kept/0?stale&raw", format!("{}.node.consul", cluster.nodes[2].name));
     for node in &mut cluster.nodes {
         node.args.extend(["-hcl".into(), "performance { rpc_hold_timeout = \"500ms\" }".into()]);

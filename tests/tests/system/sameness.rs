@@ -109,7 +109,7 @@ fn intentions(east: &Node, [own, peer]: &[String; 2]) -> Result<()> {
     prints(east, "config delete -kind sameness-group -name all", 1, "refers to it")
 }
 
-/// Terraform reads, updates and deletes an intention by its ID alone.
+/// Checks that an intention can be read, updated and deleted by its ID alone, without a namespace, as Terraform does.
 fn legacy_ids(node: &Node) -> Result<()> {
     send(node, "PUT", "/v1/namespace", &json!({ "Name": "shop" }))?;
     let mut intention = json!({ "SourceNS": "default", "SourceName": "web", "DestinationNS": "shop",

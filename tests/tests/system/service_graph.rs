@@ -71,7 +71,7 @@ fn calls_edges_and_topology_follow_routers_and_bound_routes() -> Result<()> {
     put("config", json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } }));
     let routes =
         json!([{ "Match": { "HTTP": { "PathPrefix": "/pay" } }, "Destination": { "Service": "pay" } }]);
-    // The router of `cart` does not apply to the gateway's route.
+    // Give `cart` a `service-router` too. It must not affect the API gateway's route to `cart`.
     for name in ["shop", "cart"] {
         put("config", json!({ "Kind": "service-router", "Name": name, "Routes": routes }));
     }

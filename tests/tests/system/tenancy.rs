@@ -246,7 +246,7 @@ fn administrators(root: &Client<'_>) -> Result<()> {
         ensure!(json!([entry["Partition"], entry["Namespace"]]) == expected, "{query}: {entry}");
     }
 
-    // A namespace's ACL defaults add to the permissions of its tokens.
+    // A namespace's ACL defaults add permissions to all its tokens, so a token confined to that namespace must not be able to set them.
     let defaults = json!({ "ACLs": { "RoleDefaults": [{ "Name": "wide" }] } });
     inner.refused("/v1/namespace/shop?partition=team", &defaults, "Permission denied")?;
     admin.put("/v1/namespace/shop?partition=team", &defaults)?;

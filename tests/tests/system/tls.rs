@@ -209,7 +209,7 @@ fn a_datacenter_over_tls_refuses_others_and_takes_new_certificates() -> Result<(
     wait_for("the second after its end", || (made.elapsed() > Duration::from_secs(1)).then_some(()))?;
     refused(&mut cluster, &strict("client2", ""), "it has expired")?;
 
-    // A server with a client certificate is rejected on both outgoing and incoming connections.
+    // A server that presents a client agent's certificate is rejected on both outgoing and incoming connections.
     cluster.node_mut("server3")?.kill();
     certificates.install("server3", "ca", &["-client"])?;
     cluster.node_mut("server3")?.start()?;

@@ -118,7 +118,8 @@ fn restore_archive(format: u8) -> Result<()> {
     let empty = tempfile::tempdir()?;
     configure(&recording(format), empty.path())?;
     let both = Datacenter::start(&binary()?, empty.path())?;
-    // Wait for each agent's first anti-entropy sync, which would delete restored services. A node's WAN address shows that it is done.
+    // Wait for each agent's first anti-entropy sync before restoring, or that sync would delete the restored services. It is done once the
+    // node has a WAN address.
     for node in ["server", "client"] {
         let path = format!("/v1/catalog/node/{node}");
         let synced = || call(both.server(), "GET", &path, "", "").body.contains(r#""wan":"#).then_some(());

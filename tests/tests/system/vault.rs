@@ -142,7 +142,8 @@ fn edit(node: &Node, key: &str, value: Value) -> Result<String> {
     Ok(answer.body)
 }
 
-/// After `change`, new leaf certificates of both datacenters must verify against the old root alone and against the new root alone.
+/// Runs `change`, which must rotate the root. New leaf certificates from both datacenters must then verify against either the old or the
+/// new root alone.
 fn rotates(cluster: &Cluster, change: impl FnOnce(&Node) -> Result<String>) -> Result<()> {
     let (primary, secondary) = (cluster.node("server1")?, cluster.node("server2")?);
     let root = || roots(primary).and_then(|mut all| all.pop()).context("active root");

@@ -52,7 +52,7 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
     cluster.start()?;
     cluster.wait_formed(5)?;
 
-    // The read replica forwards this request to the leader. Health fluctuates, so all conditions must hold in one response.
+    // Read the autopilot state through the read replica. Check all conditions on a single response, because server health fluctuates.
     let replica = cluster.node("client2")?;
     let settled = || {
         let state = replica.get(STATE)?;
@@ -65,8 +65,8 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
             && zone["FailureTolerance"] == 1
             && state["FailureTolerance"] == 1
             && state["OptimisticFailureTolerance"] == 2;
-        // Either server of the zone may be the voter,
-        // because the standby replaces the first one if that stalls long enough to be marked failed.
+        // Accept either server of the zone as the voter. Autopilot promotes the standby if the first server stalls long enough to be marked
+        // failed.
         let mut orders = [["server3", "client1"], ["client1", "server3"]].into_iter();
         orders.find(|[_, standby]| ready && is(&parts.get(*standby).cloned(), "non-voter", "zone-standby"))
     };

@@ -5,13 +5,13 @@ use smallvec::SmallVec;
 use std::borrow::Borrow;
 use types::Str;
 
-/// Maps a name or secret to row IDs. Two rows can briefly share a key while ACL replication replaces or renames rows, so each key holds a
-/// list of IDs. The result is then independent of the order of the changes.
+/// Maps a name or secret to row IDs. Each key holds a list, because two rows can briefly share a key during ACL replication. The result is
+/// therefore independent of the order of the changes.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Lookup<K: Ord + Clone>(OrdMap<K, SmallVec<[Str; 1]>>);
 
 impl<K: Ord + Clone> Lookup<K> {
-    /// The highest ID with this key.
+    /// Returns the ID for this key. If several rows share the key, the highest ID wins.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&Str>
     where
         K: Borrow<Q>,

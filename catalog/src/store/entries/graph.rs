@@ -61,7 +61,7 @@ pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> 
     let checker = GraphChecker { tables, view: View::new(&after, &entry.tenancy) };
     let (mut old, mut new) = (Validator::default(), Validator::default());
     for (owner, service) in checker.affected((entry.tenancy.clone(), fold(&entry.name))) {
-        // Stop measuring an invalid discovery chain. Its error is reported later, when the entry is applied.
+        // Skip the size check if a discovery chain is invalid. That error is reported later, when the entry is applied.
         let Some(size) = new.size(&checker.view.of(&owner), &service) else { break };
         let mut stored = || old.size(&View::new(before, &owner), &service).unwrap_or_default();
         if size.shares > SHARES_MAX && size.shares > stored().shares {
@@ -80,7 +80,7 @@ pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> 
 }
 
 /// Rejects deleting a JWT provider that an entry in any namespace still references. The leader calls this before proposing, because the
-/// check during apply can miss other namespaces.
+/// state machine's own check can miss other namespaces.
 pub(crate) fn check_provider_deletion(all: &Scoped<EntryTable>, owner: &Tenancy, key: &EntryKey) -> Checked {
     if key.kind != EntryKind::JwtProvider {
         return Ok(());
@@ -90,8 +90,10 @@ pub(crate) fn check_provider_deletion(all: &Scoped<EntryTable>, owner: &Tenancy,
     all.read(owner, |table| checker.unused_provider(table, owner, key))
 }
 
-/// Rejects a write (`Some`) or deletion that would give a service exported to a peer a discovery chain that mesh gateways cannot serve. The
-/// leader calls it before proposing. A service that already has such a chain does not block other writes.
+/// Rejects a change that would give a service exported to a peer a discovery chain that mesh gateways cannot serve. The change is a write
+/// if `Some`, or else a deletion.
+///
+/// The leader calls this before proposing. A service that already has such a chain does not block other writes.
 pub(crate) fn check_exports(
     before: &Scoped<EntryTable>,
     owner: &Tenancy,
@@ -183,7 +185,8 @@ fn all_services(view: &View<'_>, owner: &Tenancy, table: &EntryTable) -> BTreeSe
     out
 }
 
-/// Resolves a gateway's reference to a service. Returns `None` for an explicit namespace or partition if `view` has only one tenancy.
+/// Resolves a gateway's reference to a service. Returns `None` if the reference names a namespace or partition, but `view` covers only the
+/// gateway's own.
 fn resolve_service(view: &View<'_>, owner: &Tenancy, service: &ServiceRef) -> Option<ServiceKey> {
     let is_visible = !(view.is_alone() && service.has_explicit_tenancy());
     is_visible.then(|| (view.owner(owner, &service.namespace, &service.partition), fold(service)))
@@ -219,8 +222,8 @@ impl<'a> GraphChecker<'a> {
                 self.check_services(services.collect())
             }
             EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver => {
-                // Revalidate only the discovery chains that reach this service.
-                // Services that the entry used to point to are unaffected by the change.
+                // Revalidate only the discovery chains that reach this service. The chains of the entry's former targets do not depend on
+                // it.
                 self.check_services(self.affected(own()))
             }
             EntryKind::ServiceIntentions => {
@@ -371,7 +374,8 @@ impl<'a> GraphChecker<'a> {
                 }
             }
         }
-        // Skip TCP listeners, which accept a service of any protocol. [`Rules::Original`] still revalidates them, as earlier releases did.
+        // Skip TCP listeners, which accept a service of any protocol. Under [`Rules::Original`] they are still validated, to match earlier
+        // releases.
         let is_affected = |l: &IngressListener| l.protocol != "tcp" || self.view.rules() == Rules::Original;
         gateways
             .into_iter()

@@ -1,4 +1,5 @@
-//! Validates sameness groups and references to them. Running this during apply is safe, because older logs contain no groups.
+//! Validates sameness groups and references to them. The state machine can run these checks without affecting the replay of older logs,
+//! which contain no sameness groups.
 
 use super::EntryTable;
 use service_config::{View, sameness};
@@ -7,7 +8,7 @@ use types::{
     names::fold,
 };
 
-/// A placeholder entry key that a query can watch to learn of a change to any sameness group in the partition.
+/// A dummy entry key that stands for all sameness groups of a partition. A query watches it to wake on a change to any of them.
 pub(super) fn any_group() -> EntryKey {
     EntryKey::new(EntryKind::SamenessGroup, "")
 }

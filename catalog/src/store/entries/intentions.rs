@@ -71,8 +71,8 @@ impl Scoped<EntryTable> {
         let all = || body.sources.iter().chain(&body.dry_run_sources);
         let (mut sources, mut dry_run_sources) = if all().any(|s| !s.sameness_group.is_empty()) {
             let view = View::new(self, &entry.tenancy);
-            // Expand the dry-run sources together with the enforced sources,
-            // because an enforced source overrides a member of a dry-run group.
+            // Expand sameness groups in the dry-run and enforced sources together, because an enforced source overrides a member of a
+            // dry-run group.
             let dry_run = match body.dry_run_sources.is_empty() {
                 true => Vec::new(),
                 false => expand_sources(&view, &with_dry_run(body, &entry.tenancy)),

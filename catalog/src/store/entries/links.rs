@@ -18,7 +18,8 @@ pub(super) struct Link {
     pub partition: Str,
 }
 
-/// An index from a lower-cased service name to the config entries that reference it. A `None` link is never stored; it starts a range scan.
+/// An index from a lower-cased service name to the config entries that reference it. The link is `None` only in the lower bound of a range
+/// scan.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Links(OrdSet<(Str, Option<Link>)>);
 

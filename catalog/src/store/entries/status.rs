@@ -1,7 +1,7 @@
-//! Derives the status and the visible `ModifyIndex` of API gateways and routes when they are read.
+//! Computes the status of API gateways and routes when they are read, and the `ModifyIndex` that clients see.
 //!
-//! Kubernetes controllers ignore an entry whose `ModifyIndex` is unchanged, so the visible index also advances when the status may have
-//! changed. The stored index does not; the leader translates a check-and-set index to it before proposing the write.
+//! That index also advances whenever the status may have changed, because Kubernetes controllers ignore an entry with an unchanged index.
+//! The stored index advances only on a write, so the leader translates a client's check-and-set index before proposing.
 
 use super::EntryTable;
 use crate::scope::Scoped;
@@ -68,7 +68,7 @@ impl<'a> StatusReader<'a> {
         Self { tracker, tables, bindings, defaults_index: tracker.highest.get() }
     }
 
-    /// Returns `entry` with its status, or a gateway's bindings if `kind` is `bound-api-gateway`.
+    /// Returns `entry` with its computed status. If `kind` is `bound-api-gateway`, returns the gateway's route bindings instead.
     pub fn read(&self, entry: &ConfigEntry, kind: EntryKind) -> Option<Arc<ConfigEntry>> {
         self.tracker.highest.set(self.defaults_index.max(entry.index.modify));
         let depend_on_all =
@@ -113,7 +113,7 @@ impl<'a> StatusReader<'a> {
 }
 
 impl Scoped<EntryTable> {
-    /// Returns the stored index of a gateway or route, if `visible` is the `ModifyIndex` that readers currently see.
+    /// Translates the `ModifyIndex` that clients see for a gateway or route into its stored index. Returns `None` if `visible` is outdated.
     pub fn stored_index(&self, owner: &Tenancy, key: &EntryKey, visible: u64) -> Option<u64> {
         if !WITH_STATUS.contains(&key.kind) || self.with_status(owner, key)?.index.modify != visible {
             return None;

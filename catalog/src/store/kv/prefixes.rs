@@ -135,9 +135,9 @@ impl KvTable {
         }
     }
 
-    /// Merges the block of keys that starts at `key` into the previous block, after that key's tombstone is reaped.
+    /// Removes the block boundary at `key` after its tombstone is reaped, merging that block into the previous one.
     ///
-    /// The block's cached index may still be the tombstone's. That is harmless, because a prefix's index is never below `reaped` anyway.
+    /// The merged block may keep the tombstone's index. That is harmless, because a prefix's index is never below `reaped` anyway.
     pub(super) fn merge_block(&mut self, key: &Str) {
         if let Some(index) = self.blocks.remove(key) {
             self.raise_block(key, index);

@@ -28,7 +28,7 @@ pub(crate) struct GroupId {
 pub(crate) struct Change {
     pub index: u64,
     pub group: GroupId,
-    /// The instance group did not change between this Raft index and `index`.
+    /// The Raft index of the instance group's previous change, or later. The group was unchanged from then until `index`.
     pub previous: u64,
     pub key: InstanceKey,
     pub before: Option<Arc<Instance>>,
@@ -115,8 +115,8 @@ impl Journal {
         since: u64,
     ) -> Option<BTreeMap<&InstanceKey, Option<&Arc<Instance>>>> {
         let mut found = BTreeMap::new();
-        // The group is known to be unchanged up to this index. The journal need only reach back to here, so a query on an idle service
-        // still succeeds after old records are evicted.
+        // The instance group is known to be unchanged from `since` to `quiet_until`, so the journal need not cover that range.
+        // A query on an idle service therefore succeeds even after old records are evicted.
         let mut quiet_until = since;
         for change in self.changes.iter().rev() {
             if change.index <= quiet_until {

@@ -64,7 +64,7 @@ pub(super) fn check(query: &PreparedQuery) -> Result<(), String> {
     check_with(query, |text, name| Regex::capturing(text, Dialect::Re2).map(|regex| regex.captures(name)))
 }
 
-/// Validates a template in a format 1 log entry, with the same result as every earlier release.
+/// Validates a query template from a log entry in storage format 1. The result must match that of every earlier release.
 pub(super) fn check_legacy(query: &PreparedQuery) -> Result<(), String> {
     check_with(query, |text, name| pattern::legacy::compile(text).map(|regex| regex.captures(name)))
 }

@@ -411,8 +411,8 @@ pub fn universe() -> Store {
     store
 }
 
-/// Commands that are not built from random bytes: those with their own strategy, restores, which depend on earlier commands, and config
-/// entry writes, which the leader validates first.
+/// The commands that are not generated from random bytes. Most have their own strategy. Restores depend on earlier commands, and config
+/// entry writes need the leader's validation.
 const NOT_GENERIC: [&str; 31] = [
     "Noop",
     "Register",
@@ -494,7 +494,7 @@ pub fn a_command() -> impl Strategy<Value = Command> {
     prop_oneof![8 => single, 1 => batch]
 }
 
-/// Like [`a_command`], but sometimes under the revised rules.
+/// Like [`a_command`], but sometimes wraps the command in `Command::Revised`, which applies it with later bug fixes.
 pub fn a_command_by_any_rules() -> impl Strategy<Value = Command> {
     let revised = prop_oneof![a_register(), an_entry(), a_txn()]
         .prop_map(|command| Command::Revised(Box::new(command)));

@@ -133,7 +133,7 @@ pub fn queries() -> Vec<Query> {
     out
 }
 
-/// A sample of the listings with `ns=*`, in both partitions: the first and the last of each kind.
+/// Builds `ns=*` queries for both partitions from a sample of `listed`: the first and the last query of each kind.
 fn across_namespaces(listed: &[Query]) -> Vec<Query> {
     let mut kinds = BTreeMap::<String, Vec<&Query>>::new();
     for query in listed.iter().filter(|query| catalog::spans_namespaces(query)) {
@@ -146,7 +146,7 @@ fn across_namespaces(listed: &[Query]) -> Vec<Query> {
     sample.flat_map(spanning).collect()
 }
 
-/// A few sample queries of each kind that is missing from `listed`.
+/// Generates a few sample queries for each blocking query kind that does not occur in `listed`.
 fn others(listed: &[Query]) -> Vec<Query> {
     let listed: BTreeSet<_> = listed.iter().map(variant).collect();
     let others =

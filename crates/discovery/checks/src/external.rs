@@ -34,7 +34,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum jitter of a check's first probe. It is short, so that checks reassigned from another agent resume quickly.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(5);
 const RUNNING_MAX: usize = 2048;
-/// A probe that is queued for longer than this fails, so that an overloaded checker leaves no stale passing status.
+/// A probe fails if it is queued for longer than this. Otherwise an overloaded checker would leave a stale passing status.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of an agent that runs the health checks of external nodes.
@@ -189,7 +189,8 @@ impl Checker {
     fn spawn(&mut self, row: &Arc<HealthCheck>) -> Option<Running> {
         let (kind, definition) = probe_of(row)?;
         let mut pause = definition.interval.min(FIRST_PROBE_DELAY).mul_f64(self.rng.random());
-        // Randomize the delay before the second probe too, so that checks assigned together spread out over their whole interval.
+        // The first probe runs soon. Randomize the delay before the second, so that checks assigned together spread over their whole
+        // interval.
         let mut next_pause = definition.interval.mul_f64(self.rng.random());
         let running = Running {
             check: Arc::new(Mutex::new(ExternalCheck::new(row.clone()))),

@@ -52,7 +52,7 @@ pub(crate) struct Inner {
     pub(crate) prober: Prober,
     pub(crate) signal: SyncSignal,
     pub(crate) changed: watch::Sender<u64>,
-    /// Like `changed`, but not notified by check results.
+    /// Notifies watchers when a service or check registration changes. Unlike `changed`, it ignores check results.
     pub(crate) registrations: watch::Sender<u64>,
     pub(crate) aliases: Aliases,
     revision: AtomicU64,

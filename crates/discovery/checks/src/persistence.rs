@@ -37,14 +37,14 @@ impl Severity {
 struct TtlState {
     /// The check's last report since the agent started.
     report: Option<PersistedCheckState>,
-    /// The healthiest status that a restart could restore.
+    /// The healthiest status that may still be saved on disk, and that the check could therefore have after a restart.
     on_disk: Severity,
 }
 
 #[derive(Default)]
 struct Ledger {
-    /// Files that may be stale, each with the sequence number of its last change. The map cannot grow beyond the registry plus the files on
-    /// disk, because removing a missing file succeeds and clears its entry.
+    /// Files that may be out of date on disk, each with the sequence number of its last change. The map is bounded by the number of
+    /// registrations plus the number of files on disk.
     dirty: BTreeMap<File, u64>,
     changes: u64,
     ttl: BTreeMap<Key, TtlState>,
@@ -69,8 +69,8 @@ impl Persistence {
         Self { store, queue: Queue::default(), ledger: Mutex::default(), dirtied: Notify::new() }
     }
 
-    /// Dry-runs `write` on a partial copy of the registry, saves the result to disk, and then applies `write` to the real registry.
-    /// `excerpt` makes that copy, which must include every row that `write` can modify.
+    /// Applies `write` to the registry only after its result is saved to disk. The result comes from a dry run on the partial copy that
+    /// `excerpt` makes, which must include every row that `write` can modify.
     pub(crate) async fn write_ahead(
         &self,
         inner: &Arc<Inner>,

@@ -54,7 +54,7 @@ impl Prober {
         }
     }
 
-    /// Rebuilds the clients on reload, picking up changes to the host's trusted CAs.
+    /// Rebuilds the probes' network clients on a configuration reload, so that they pick up changes to the host's trusted CAs.
     pub(crate) fn reconfigure(&self, config: &LocalConfig) {
         let environment = self.environment.with_reloaded_cas();
         self.shared.store(Arc::new(Shared::new(config, &environment)));

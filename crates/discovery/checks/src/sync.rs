@@ -127,8 +127,8 @@ fn report(command: &Command) {
     }
 }
 
-/// Adds a node update to a registration, so that the servers reject the registration if another live node has this node's name. Without the
-/// update, the services and checks would be registered on that other node. The servers skip the update if the node is unchanged.
+/// Clears `skip_node_update`, so that the servers reject the registration if another live node has this node's name. Otherwise the services
+/// and checks would be added to that other node. An unchanged node is not rewritten.
 fn with_node_update(command: &Command) -> Command {
     match command {
         Command::Register(r) => {
@@ -195,7 +195,7 @@ impl Loop {
             self.full_at = now;
         }
         if inner.signal.is_paused() {
-            // Nothing is due while paused, and resuming wakes the loop.
+            // Postpone all syncs while anti-entropy is paused. Resuming wakes the sync loop.
             self.full_at = self.full_at.max(now + BACKOFF.min);
             self.retry_at = None;
             return;
@@ -212,7 +212,8 @@ impl Loop {
             self.full_at = Instant::now() + delay;
         }
         if outcome.is_ok() {
-            // Check for a duplicate node ID only after the full sync has reached a server, because no gossip members are known before then.
+            // Check for a duplicate node ID only if the sync succeeded. Until the agent has reached a server, it knows no gossip members to
+            // compare with.
             outcome = self.check_duplicate_id().await;
         }
         if self.twin.is_some() {
@@ -299,10 +300,10 @@ impl Loop {
         let name = self.inner.config.lock().node.name.clone();
         let remote = self.node_state(name).await?;
         if self.late_writes_until.is_none() {
-            // After a restart, writes from the previous run may still reach the catalog.
+            // Detect a restart, after which writes from the previous run may still reach the catalog.
             //
-            // A catalog node that has all of this agent's tagged addresses indicates a restart. When the leader registers a node, it sets
-            // only some of them.
+            // The agent has run before if its catalog node has all its tagged addresses. When the leader registers a node, it sets only
+            // some of them.
             let own = &self.inner.config.lock().node.tagged_addresses;
             let has =
                 |node: &Node, key: &str| node.tagged_addresses.as_ref().is_some_and(|t| t.contains_key(key));
@@ -322,7 +323,8 @@ impl Loop {
         }
         let mut rest = operations.as_slice();
         if rest.iter().any(|op| matches!(op.command(), Command::Deregister(_))) {
-            // A deregistration identifies the node only by name, so first check that another machine has not taken that name.
+            // Register the node first, which fails if another machine has taken its name. The deregistration would otherwise affect that
+            // machine's node.
             match self.claim().await {
                 Ok(()) | Err(RequestError::PermissionDenied(_)) => {}
                 Err(e) => return Err(e),

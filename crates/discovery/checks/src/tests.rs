@@ -149,7 +149,7 @@ pub(crate) async fn start_with(config: LocalConfig, files: FileDefinitions, serv
     start_among(config, files, servers, Arc::new(Vec::new)).await
 }
 
-/// Like [`start_with`], with other agents that share this node ID.
+/// Like [`start_with`], but `twins` lists other live agents that use this agent's node ID.
 pub(crate) async fn start_among(
     config: LocalConfig,
     files: FileDefinitions,

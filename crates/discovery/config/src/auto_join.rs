@@ -156,8 +156,8 @@ pub fn redact(entry: &str) -> String {
         return "hidden".to_owned();
     };
     let provider = pairs.get("provider").unwrap_or_default();
-    // Treat a query with warnings as invalid, and so redact it.
-    // An unknown key may be a misspelled secret key or part of an unquoted secret.
+    // Redact the whole query if it is invalid or has warnings. An unknown key may be a misspelled secret key, or part of an unquoted
+    // secret.
     let valid = Query::read(entry).is_ok_and(|(_, warnings)| warnings.is_empty());
     if !valid && reader(provider).is_some() {
         return format!("provider={provider} hidden");
@@ -168,7 +168,8 @@ pub fn redact(entry: &str) -> String {
             break;
         } else if is_sensitive(key) {
             words.push(format!("{key}=hidden"));
-            // For an unsupported provider, drop everything after a secret. The following words may be the rest of an unquoted secret.
+            // If the provider is unsupported, omit everything after a secret. The following words may be the rest of that secret, if it was
+            // not quoted.
             if !valid {
                 break;
             }

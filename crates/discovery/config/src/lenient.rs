@@ -3,7 +3,7 @@
 
 use crate::merge::{Settings, Value};
 
-/// Server-only keys. If `server = false` is set explicitly, these keys are assumed to come from a file shared with servers.
+/// Keys that apply only to servers. An agent with an explicit `server = false` ignores them, so that it can share a file with servers.
 const SERVER_ONLY: &[&str] = &[
     "bootstrap",
     "bootstrap_expect",

@@ -6,7 +6,7 @@ use rpc::Version;
 use std::num::NonZeroUsize;
 
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
-/// Maximum total rows across all views, at about 200 bytes each.
+/// The maximum total number of rows in all cached record sets, at about 200 bytes each.
 const ROWS_MAX: usize = 100_000;
 const KEY_INLINE_BYTES: usize = 64;
 

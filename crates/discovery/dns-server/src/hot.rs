@@ -64,7 +64,7 @@ impl Hot {
         }
     }
 
-    /// Picks up reloaded settings, which invalidate the cached views. Call before each batch.
+    /// Picks up reloaded settings, which invalidate the cached record sets. Call it before each batch of queries.
     pub fn refresh(&mut self) {
         self.batch_start = Instant::now();
         let current = self.shared.config.load();
@@ -151,8 +151,8 @@ impl Hot {
         }
     }
 
-    /// Builds a record set from local state.
-    /// Also returns the lookup and state version that it came from. `None` if a server must be queried.
+    /// Builds a record set from local state, and returns it with the lookup and state version that produced it. Returns `None` if a server
+    /// must be queried.
     fn look_up(&self, lookup: Lookup) -> Option<(Lookup, Option<Version>, View)> {
         // Read the version before the rows, so that a concurrent change causes at worst one extra refresh.
         let version = self.shared.query.version_now(&lookup.query, &lookup.options);

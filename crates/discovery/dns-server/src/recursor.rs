@@ -84,8 +84,8 @@ fn is_conclusive(reply: &[u8]) -> bool {
     matches!(reply[3] & 0x0f, rcode::NOERROR | rcode::NXDOMAIN)
 }
 
-/// Resolves a host name's A and CNAME records through the first recursor that answers conclusively. A truncated answer is retried over TCP,
-/// and is used only if no recursor returns a complete answer.
+/// Resolves a host name's A and CNAME records with the first recursor that gives a conclusive answer. A truncated answer is retried over
+/// TCP. It is kept only as a fallback, in case no recursor returns a complete one.
 pub(crate) async fn addresses(net: &dyn Net, host: &Name, config: &DnsConfig, seed: u64) -> Vec<OwnedRecord> {
     let mut rng = SmallRng::seed_from_u64(seed);
     // Build a DNS query with recursion desired and one question of type A, class IN.

@@ -89,7 +89,8 @@ fn write(
 async fn forward(shared: &Arc<Shared>, packet: &[u8], request: &Request<'_>, ctx: &Context<'_>) -> Vec<u8> {
     shared.counters.recursed.fetch_add(1, Relaxed);
     match recursor::forward(shared.net.as_ref(), packet, request.transport(), ctx.config, ctx.seed).await {
-        // Replace the recursor's NXDOMAIN for a partial reverse name, because the catalog may have PTR records below that name.
+        // If the name is a partial reverse address, return an empty answer instead of the recursor's NXDOMAIN. The catalog may have PTR
+        // records below that name.
         Some(reply) if reply[3] & 0x0f == dns::rcode::NXDOMAIN && request.is_reverse_prefix() => {
             write(shared, request, Source::Plan(&Plan::NonTerminal), ctx).0
         }

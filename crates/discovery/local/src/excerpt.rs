@@ -23,7 +23,7 @@ impl Registry {
             excerpt.insert_check(key.clone(), entry.clone());
         }
         if let Some(range) = self.settings.sidecar_ports.as_ref().filter(|_| service.is_some()) {
-            // Start the range one port lower, because the bound needs a `Key` and there is no smallest `Key`.
+            // Start the scan one port early. The lower bound is a `(port, Key)` pair, and no `Key` is guaranteed to sort first.
             let from = self.index.ports.range((i64::from(*range.start()) - 1, Key::from(""))..);
             excerpt
                 .index

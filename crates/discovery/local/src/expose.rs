@@ -167,7 +167,7 @@ impl Registry {
         }
     }
 
-    /// Exposes a service's checks if its proxy has `expose.checks`.
+    /// Exposes a service's checks through its sidecar proxy, if the proxy sets `expose.checks`.
     pub(crate) fn note_checks(&mut self, service: &Key, change: &mut Change) {
         if self.exposure.proxies.contains_key(service) {
             self.expose_checks(service, change);

@@ -44,9 +44,9 @@ pub fn probe_of(check: &HealthCheck) -> Option<(ProbeKind, CheckDefinition)> {
     Some((kind, definition))
 }
 
-/// How many extra probe results it takes to change a check's status.
+/// Flap damping: how many extra probe results it takes to change a check's status.
 ///
-/// A counter tracks the results that disagree with the current status. Each result that agrees decrements the counter.
+/// A result that disagrees with the current status increments a counter, and one that agrees decrements it.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct FlapThresholds {
     /// Additional successes needed to become passing.
@@ -95,7 +95,7 @@ impl ExternalCheck {
     pub fn update(&mut self, row: &Arc<HealthCheck>, now: Duration) -> bool {
         let old = std::mem::replace(&mut self.stored, row.clone());
         if old.output != row.output {
-            // Output-only updates are normally deferred. If a re-registration has cleared the output, write the next output immediately.
+            // Delay the next output-only write by `OUTPUT_INTERVAL`, unless a re-registration has cleared the output.
             self.output_held_until = if row.output.is_empty() { now } else { now + OUTPUT_INTERVAL };
         }
         (old.index.create, &old.service_id, &old.definition)
@@ -125,7 +125,8 @@ impl ExternalCheck {
             && self.critical_since.is_some_and(|since| now.saturating_sub(since) >= limit);
     }
 
-    /// Resets the deregistration timer. Call it when the servers are unreachable, because this agent may be the one that is partitioned.
+    /// Resets the `DeregisterCriticalServiceAfter` timer. Call it when the servers are unreachable, because the check may be failing only
+    /// because this agent is partitioned.
     pub fn suspend_deregistration(&mut self) {
         (self.critical_since, self.deregisters) = (None, false);
     }

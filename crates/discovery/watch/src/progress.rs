@@ -29,7 +29,7 @@ pub struct Progress {
     failures: u32,
     /// A local copy of the watched listing, kept up to date through `/v1/changes`.
     replica: Option<Replica>,
-    /// The change query's path. `None` once the agent, or a proxy in front of it, has rejected such a query.
+    /// The `/v1/changes` path for incremental updates. `None` once the agent, or a proxy in front of it, has rejected that endpoint.
     changes_path: Option<String>,
 }
 
@@ -91,7 +91,7 @@ impl Progress {
         let seen = if let Position::Index(seen) = self.position { seen } else { 0 };
         let json = result::of(&self.plan.target, body, seen).map_err(InvalidResponse)?;
         if self.changes_path.is_some() && index > 0 {
-            // If the listing cannot be parsed into a replica, the watch keeps fetching the full listing.
+            // Keep a local copy of the listing for incremental updates. If it cannot be parsed, the watch keeps fetching the full listing.
             self.replica = Replica::new(&self.plan.target, &json, index).ok();
         }
         self.failures = 0;
@@ -125,7 +125,7 @@ impl Progress {
     fn apply_changes(&mut self, mut replica: Replica, body: Option<&str>) -> serde_json::Result<Step> {
         let Some(body) = body else {
             self.changes_path = None;
-            // Relist without blocking, so that a rejected token is reported immediately.
+            // Fall back to a full listing. Do not block on that request, so that a rejected token is reported immediately.
             self.position = Position::Start;
             return Ok(Step::Quiet);
         };

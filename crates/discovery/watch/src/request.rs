@@ -10,7 +10,7 @@ pub struct Request {
     pub path: String,
     /// The query parameters, not yet URL-encoded.
     pub query: Vec<(&'static str, String)>,
-    /// Status codes that count as an empty response: the data does not exist, or the route is unavailable.
+    /// The status codes that the watch treats as an empty result, because the data or the endpoint does not exist.
     pub absent: &'static [u16],
 }
 

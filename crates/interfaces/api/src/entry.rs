@@ -160,7 +160,8 @@ pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry) {
     json.end_object();
 }
 
-/// Returns a config entry as the client wrote it. Storing it had copied the `protocol` key and moved dry-run sources to a separate list.
+/// Returns a config entry as the client wrote it. This undoes two changes made on storage: the added copy of the `protocol` key, and the
+/// move of dry-run sources to a separate list.
 fn as_written(entry: &ConfigEntry) -> Cow<'_, ConfigEntry> {
     let body = if let EntryBody::ProxyDefaults(body) = &entry.body
         && let Some(config) = body.config.as_ref().and_then(service_config::settings::without_protocol_alias)
@@ -326,7 +327,7 @@ pub fn shown_name(entry: &ConfigEntry) -> Str {
     use types::entry::{MESH_NAME, PROXY_DEFAULTS_NAME};
     match entry.kind() {
         EntryKind::Mesh => Str::new_static(MESH_NAME),
-        // Consul's clients report this fixed name regardless of the name that was submitted.
+        // A `proxy-defaults` entry is always shown as `global`, as in Consul's clients, whatever name was submitted.
         EntryKind::ProxyDefaults => Str::new_static(PROXY_DEFAULTS_NAME),
         _ => entry.name.clone(),
     }

@@ -43,7 +43,8 @@ const TEXT_FIELDS: [&str; 9] = [
     "DestinationNS",
     "DestinationName",
 ];
-/// An intention's remaining fields, including read-only and obsolete fields that clients send back.
+/// The accepted intention fields other than the source and destination. They include read-only and obsolete fields, which clients send
+/// back.
 const OTHER_FIELDS: [&str; 14] = [
     "Action",
     "Permissions",

@@ -80,7 +80,8 @@ impl ConnectCaService for Ca {
         }
         // No ACL check is needed here: the leader checks the token against the identity in the CSR.
         let signed = self.0.rpc.authority(None, &token, CaRequest::Sign { csr: csr.into() }).await;
-        // A new secondary datacenter refuses every CSR until it has reached the primary. Report that case as retryable.
+        // Return a retryable status if the CA has no root yet. A new secondary datacenter refuses every CSR until it has reached the
+        // primary.
         if let Err(RequestError::Refused(reason)) = &signed
             && self.has_no_root().await
         {

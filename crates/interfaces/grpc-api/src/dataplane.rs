@@ -94,8 +94,8 @@ impl DataplaneService for Dataplane {
     ) -> Result<Response<BootstrapResponse>, Status> {
         self.0.admit_read(&request, RequestArea::DataPlane).await?;
         let token = token(&request)?;
-        // Read the proxy before resolving the token.
-        // The read is linearizable, so a follower has then also applied all earlier token changes.
+        // Look up the proxy before resolving the token. The lookup is a linearizable read, so afterwards even a follower knows every
+        // recently created token.
         let found = self.find(request.get_ref(), &token).await;
         let caller = self.0.identify(&token).await?;
         let (node, proxy) = found?;

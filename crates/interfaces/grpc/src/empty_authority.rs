@@ -152,17 +152,18 @@ mod tests {
                 PREFACE.to_vec(),
                 frame(SETTINGS, 0, 0, &[]),
                 frame(DATA, 0, 0x81, &[0x81; 0x181]),
-                // The `:authority` index byte also occurs inside a table size, a value and another header, and must stay unchanged
-                // there.
+                // The byte that encodes an empty `:authority` also appears here in a table size, a value and another header. Those copies
+                // must not be rewritten.
                 frame(
                     HEADERS,
                     4,
                     1,
                     &[0x3f, 0x81, 1, 0x83, 0x45, 0x82, 0x81, 0x81, authority, 0x5f, 0x81, 0x81],
                 ),
-                // The byte 0x81 inside a multi-byte index, and as a value length.
+                // Here 0x81, the byte for an empty `:authority`, also appears in a multi-byte index and as a value length.
                 frame(HEADERS, 4, 3, &[0xff, 0x81, 0, 0x05, 0x81, 0x81, authority]),
-                // The byte 0x81 inside a multi-byte length and a priority field, and as the pad length.
+                // These frames contain 0x81, the byte for an empty `:authority`, in a length, a priority field and a pad length. It must
+                // not be rewritten there.
                 frame(HEADERS, 4, 5, &[[0x45, 0x7f].as_slice(), &[0x81; 200]].concat()),
                 frame(HEADERS, 0x24, 7, &[0x81; 5]),
                 frame(HEADERS, 0x0c, 9, &[0x81]),

@@ -11,7 +11,7 @@ type Handler = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> +
 
 type Services = BTreeMap<&'static str, Arc<Handler>>;
 
-/// The services of a port. Cheap to clone.
+/// Routes requests to the gRPC services of one listener. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Router {
     services: Arc<Services>,

@@ -107,8 +107,8 @@ where
     response
 }
 
-/// Builds the trailers for a gRPC status. tonic would percent-encode spaces and quotes in the message, which Envoy logs without decoding,
-/// so the message is sent verbatim where that is valid.
+/// Builds the trailers for a gRPC status. The message is sent verbatim where that is valid. tonic would percent-encode its spaces and
+/// quotes, and Envoy logs it without decoding.
 fn trailers(status: &Status) -> Result<HeaderMap, Status> {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers)?;

@@ -51,7 +51,8 @@ pub(crate) fn count(ctx: &Ctx<'_>, route: &Route, now: Instant) -> Result<(), Re
     limits.admit(call, Some(&ctx.token()), now)
 }
 
-/// Builds the reply to a request that [`count`] rate-limited. Returns `None` to admit an operator who is managing the rate limits.
+/// Builds the error reply for a request that [`count`] rate-limited. Returns `None` if an operator is managing the rate limits, because
+/// that request is let through.
 pub(crate) async fn refuse(
     ctx: &Ctx<'_>,
     (route, handler): (&Route, Handler),

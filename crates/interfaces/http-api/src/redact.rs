@@ -84,15 +84,15 @@ fn secret_in(path: &str) -> Option<(&str, &str)> {
     (secret != "self").then_some((start, secret))
 }
 
-/// Redacts text after a secret's prefix, credentials in URLs, and UUIDs, which may be tokens, session IDs or prepared query IDs.
+/// Redacts URL credentials, the text after markers such as `token=`, and UUIDs. A UUID may be a token, a session ID or a prepared query ID.
 fn scrub(text: &str) -> String {
     let lower = text.to_ascii_lowercase();
     let cut = SECRET_PREFIXES.iter().filter_map(|prefix| Some(lower.find(prefix)? + prefix.len())).min();
     let mut rest = &text[..cut.unwrap_or(text.len())];
     let mut out = String::new();
     while let Some(next) = rest.chars().next() {
-        // Do not redact accessor IDs, which are not secret.
-        // Nor redact a UUID after a dash, which is part of a name such as a Nomad service ID.
+        // Redact UUIDs, with two exceptions. An accessor ID is not secret. A UUID after a dash is part of a name, such as a Nomad service
+        // ID.
         let secret = if starts_with_uuid(rest) && !out.ends_with("AccessorID '") && !out.ends_with('-') {
             Some(UUID_BYTES)
         } else if out.ends_with("://") {

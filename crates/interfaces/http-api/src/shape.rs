@@ -13,16 +13,16 @@ pub(crate) enum Shape {
     Pem,
     /// The coordinates of one node, 404 when it has none.
     CoordinateNode {
-        /// Whether the 404 has the query metadata headers.
+        /// Whether a 404 response includes the query metadata headers, such as `X-Consul-Index`.
         tells: bool,
     },
     /// Federation states as a map from datacenter to gateways.
     Gateways,
     /// The result's single row as an object, or 404 if the result is empty.
     One,
-    /// Like `One`, but the 404 has no query metadata headers.
+    /// Like `One`, but a 404 response omits the query metadata headers, such as `X-Consul-Index`.
     OneOrSilence,
-    /// Like `OneOrSilence`, with `Namespace` and `Partition` even if both are `default`.
+    /// Like `OneOrSilence`, but the response includes `Namespace` and `Partition` even if both are `default`.
     OneWithTenancy,
     /// One config entry.
     Entry {

@@ -35,7 +35,8 @@ use types::{
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Initial and maximum backoff after a failed query.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
-/// The number of events buffered for a slow client. No change is lost when the buffer is full, because the next event includes it.
+/// The number of events buffered for a slow client. A full buffer loses no change, because the next event includes everything since the
+/// last one.
 const EVENT_BUFFER: usize = 1;
 
 /// Starts an event stream with the results of a read.

@@ -118,7 +118,7 @@ mod tests {
         let mut ended = Vec::new();
         for (until, then) in [(5, 5), (60, 60), (10, 60), (70, 70), (200, 200)] {
             let mut limit = timer.sleep_until(at(until));
-            // Create a new sleep as hyper does after each request, sometimes with an earlier deadline.
+            // Replace the sleep with a new one, as hyper does after each request. In some cases the new deadline is earlier.
             let asleep = futures_util::poll!(&mut limit).is_pending();
             drop(limit);
             timer.sleep_until(at(then)).await;

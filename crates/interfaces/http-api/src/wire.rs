@@ -37,7 +37,7 @@ pub(crate) struct Wire {
     source: Option<Source>,
 }
 
-/// The key of the cached encoded response: all inputs that determine its bytes.
+/// The cache key of an encoded response. It holds every input that determines the response's bytes.
 struct Source {
     head: Head,
     body: Bytes,

@@ -154,7 +154,7 @@ pub fn redact_url(text: &str) -> String {
         None => ("", text),
     };
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#', '\\']).unwrap_or(rest.len()));
-    // A non-numeric port suggests a password with an unescaped slash, so look for the `@` beyond the authority.
+    // Look for the `@` beyond the authority if the port is not numeric. That happens when a password contains an unescaped slash.
     let port = authority.rsplit(']').next().and_then(|end| end.split_once(':')).map(|(_, port)| port);
     let invalid_port = || port.is_some_and(|port| !port.bytes().all(|b| b.is_ascii_digit()));
     let at = authority.rfind('@').or_else(|| if invalid_port() { rest.rfind('@') } else { None });

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 
 const ACCEPT: &str = "text/plain, text/*, */*";
 
-/// A request, ready to be sent.
+/// One HTTP request in a chain of redirects, ready to be sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Hop {
     pub(crate) target: Target,

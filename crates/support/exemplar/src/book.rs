@@ -22,7 +22,7 @@ pub struct Book {
     order: Vec<String>,
     used: BTreeSet<String>,
     shapes: BTreeSet<String>,
-    /// The (enum, variant) pairs already covered. Each needs only one line per file, wherever it occurs.
+    /// The (enum, variant) pairs that already have an example in the golden file. One example of each is enough.
     seen: BTreeSet<(String, String)>,
     elsewhere: BTreeSet<&'static str>,
     /// Whether the examples are also recorded in the tagged layout.
@@ -95,7 +95,7 @@ impl Book {
         self
     }
 
-    /// Also records a hash of each example's tagged encoding, so that the test fails if a record becomes or ceases to be extensible.
+    /// Also records a hash of each example in the tagged layout. The test then fails if a type gains or loses support for added fields.
     #[must_use]
     pub fn with_tagged_layout(mut self) -> Self {
         self.tagged = true;
@@ -111,8 +111,8 @@ impl Book {
         self.line(&format!("Tagged{key}"), &hash(bytes), |_| again.map(hash));
     }
 
-    /// Compares examples of `T`, covering every nested enum variant, with the lines labelled `name`. Also checks that those lines
-    /// decode.
+    /// Checks the encoding of `T` against the golden file's lines labelled `name`, in both directions. The generated examples cover every
+    /// nested enum variant.
     pub fn check<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
         let first = make::<T>(&[]);
         // Process the golden file's existing lines first, so that a new example never displaces a recorded example.

@@ -12,13 +12,13 @@ const DEPTH_MAX: u32 = 24;
 /// One step of a path to a nested enum variant. It makes the generator choose `variant` at the next enum called `name`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
-    /// Name of the enum, empty for the value itself.
+    /// The name of the enum. Empty for the top-level value.
     pub name: String,
     /// Name of the variant.
     pub variant: String,
 }
 
-/// An enum that no step selected a variant for. The generator used its first variant.
+/// An enum that the generator encountered without being told which variant to use. It used the first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Choice {
     /// The enum's name.
@@ -57,7 +57,8 @@ pub fn make<T: for<'de> Deserialize<'de>>(steps: &[Step]) -> Result<Made<T>, Ref
 /// The random input for generating a value. Numbers are kept small so that they often collide.
 #[derive(Clone, Copy, Debug)]
 pub struct Dice<'d> {
-    /// One byte per choice. Once exhausted, every choice takes the first option, so generation terminates.
+    /// Random bytes, one for each choice that the generator makes. Once they run out, it always takes the first option, so that generation
+    /// terminates.
     pub thrown: &'d [u8],
     /// Strings to choose from.
     pub words: &'d [&'d str],
@@ -113,7 +114,8 @@ struct Maker<'s> {
     depth: u32,
     small: bool,
     begun: bool,
-    /// Whether all generated IDs are the same. This is set inside a Raft membership, whose voter IDs must be among its node IDs.
+    /// Whether to generate the same value for every ID. It is set while generating a Raft membership, whose voter IDs must be among its
+    /// node IDs.
     equal_ids: bool,
 }
 

@@ -29,7 +29,7 @@ pub enum Fault {
     ReplayedGossipAccepted,
     /// Reads with default consistency are served as `stale`.
     StaleReadByDefault,
-    /// Gossip and Raft accept the agents of another cluster, and gossip contacts members that left.
+    /// Gossip and Raft accept agents from another cluster. Gossip also keeps contacting members that have left.
     ForeignClusterAccepted,
     /// A server without state answers stale reads from its empty state.
     EmptyStaleRead,
@@ -37,7 +37,7 @@ pub enum Fault {
     WatchOnSilentServer,
     /// A server exits when it cannot write a Raft snapshot.
     SnapshotErrorIsFatal,
-    /// Elections and replication ignore how slow disks and links are.
+    /// Raft timeouts stay fixed instead of adapting to slow disks and network links.
     FixedRaftTimeouts,
     /// Key TTLs and lock delays follow the leader's wall clock.
     WallClockDeadlines,
@@ -45,7 +45,7 @@ pub enum Fault {
     LostLogUnnoticed,
     /// Servers that were excluded by a quorum recovery keep serving requests.
     LeftOutServerServes,
-    /// Empty servers bootstrap without asking the others for data.
+    /// Servers with no Raft state bootstrap a new cluster without checking whether the other servers have data.
     BootstrapBesideData,
     /// A secondary datacenter does not replicate the deletion of tokens.
     SecondaryKeepsTokens,

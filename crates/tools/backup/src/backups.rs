@@ -24,9 +24,9 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-/// How often each destination's backups are listed to update the metrics. The backup interval applies if it is shorter.
+/// How often each destination's backups are listed to update the metrics. If the backup interval is shorter, that is used instead.
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
-/// A destination reuses a snapshot that was requested at most this long before its own backup was due.
+/// Backup destinations share one snapshot if it was requested at most this long before their backups were due.
 const SHARE_WINDOW: Duration = Duration::from_millis(500);
 
 /// An instance's role in the leader election.
@@ -93,8 +93,8 @@ impl<'a> Backups<'a> {
         if failures.is_empty() { Ok(()) } else { Err(BackupError { failures }) }
     }
 
-    /// Makes backups on schedule. Returns once a destination has failed `max_failures` times and no backup is in progress. `is_leader` is
-    /// checked before each deletion. Call [`Self::step_down`] afterwards, even after cancellation.
+    /// Makes backups on schedule, until a destination has failed `max_failures` times and no backup is in progress. `is_leader` is checked
+    /// before each deletion. Call [`Self::step_down`] afterwards, even after cancellation.
     pub async fn lead(&self, client: &Client, is_leader: impl AsyncFn() -> bool) {
         self.role.set(Role::Leader);
         self.changed.notify_one();

@@ -60,7 +60,7 @@ pub(crate) struct Destination {
     pub(crate) label: String,
     pub(crate) status: Mutex<Status>,
     storage: Storage,
-    /// The verification results of stored backups. The mutex is held while the storage is in use.
+    /// The verification results of stored backups. The mutex also serializes access to the storage.
     verdicts: tokio::sync::Mutex<Verdicts>,
 }
 
@@ -69,8 +69,8 @@ impl Destination {
         Self { label, status: Mutex::default(), storage, verdicts: tokio::sync::Mutex::default() }
     }
 
-    /// Finds the newest intact backup. Backups from other processes are downloaded and verified once, because their writer may have
-    /// died before verifying them.
+    /// Finds the newest intact backup. A backup written by another process is downloaded and verified once, in case that process died
+    /// before verifying it.
     pub(crate) async fn scan(&self, scratch: &Path, clock: &dyn WallClock) -> Result<(), String> {
         let mut verdicts = self.verdicts.lock().await;
         let mut stored = self.storage.list().await?;
@@ -152,7 +152,8 @@ impl Destination {
                 verdicts.get(&(backup.id, backup.size)).is_some_and(|v| *v != Verdict::Intact)
             };
             let mut first_error = None;
-            // Continue after a failed deletion, such as under a legal hold, so that later backups still expire.
+            // Continue after a failed deletion, for example of a backup under a legal hold, so that the other expired backups are still
+            // deleted.
             for id in plan::expired(&stored?, id, retain, suspect) {
                 if !is_leader().await {
                     return Err(NOT_LEADER.to_owned());

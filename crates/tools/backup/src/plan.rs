@@ -21,17 +21,17 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Estimates when the backup was taken, using the earlier of its ID and its modification time. A clock jump can inflate the ID, and
-    /// copying the file advances its modification time.
+    /// Estimates when the backup was taken, as the earlier of the timestamp in its ID and its modification time. A clock jump can make the
+    /// first too late, and copying the file can make the second too late.
     pub(crate) fn taken_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.modified_ms.min(self.id / NANOS_PER_MS)).filter(|taken| *taken <= now_ms + CLOCK_SKEW_MS)
     }
 }
 
-/// Returns a backup's file name, which matches Consul's pattern `consul-*.snap` because storage policies rely on it.
+/// Returns a backup's file name. It matches Consul's pattern `consul-*.snap`, because storage policies rely on that.
 ///
-/// The `-praetor` suffix marks the files that retention may delete. Backups by Consul's snapshot agent must be kept, because Consul may be
-/// unable to restore any others.
+/// Retention deletes only files with the `-praetor` suffix. Backups from Consul's snapshot agent are kept, because they may be the only
+/// ones that Consul can restore.
 pub(crate) fn name(id: u64) -> String {
     format!("{NAME_PREFIX}{id:019}-praetor.snap")
 }

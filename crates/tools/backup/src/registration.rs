@@ -112,7 +112,7 @@ impl<'a> Registration<'a> {
             output: if role == Role::Leader { "Leader" } else { "Standby" }.to_owned(),
         }];
         let (status, output) = health(self.backups);
-        // A former leader keeps reporting its failure until a successor takes over.
+        // A former leader keeps its critical backup check registered until another instance takes over.
         if role == Role::Leader || (role == Role::FormerLeader && status == "critical") {
             let id = format!("{}:saving", self.id);
             checks.push(Check { id, name: "Consul Snapshot Agent Saving Snapshots", status, output });
@@ -179,7 +179,7 @@ mod tests {
         let backups = Backups::new(&config, &SystemClock).unwrap();
         let client = crate::connect(&config, &|_| None, &Tasks::new(Shutdown::new())).await.unwrap();
 
-        // The work ends after the agent receives the registration request, but before it responds.
+        // Make `work` finish while the registration request is in flight: after the agent receives it, but before the agent responds.
         let (received, ended, answered) = (Notify::new(), Notify::new(), Cell::new(false));
         let work = async {
             received.notified().await;

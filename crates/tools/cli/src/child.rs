@@ -124,8 +124,8 @@ impl Signals {
         signal::Signals::new(&all).map(Self).map_err(|e| format!("cannot listen for signals: {e}"))
     }
 
-    /// Waits for a signal, and returns the signal to forward to the child. SIGINT is forwarded as is. The others become SIGTERM, because a
-    /// child might reload instead of stopping on them. Cancel safe.
+    /// Waits for a signal, and returns the signal to send to the child. SIGINT is forwarded as is. Other signals become SIGTERM, because
+    /// the child might treat them as a reload. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         match self.0.next().await {
             Signal::Interrupt => Signal::Interrupt,

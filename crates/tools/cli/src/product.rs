@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-/// The name that programs written for Consul look for.
+/// The product name that programs written for Consul expect in the CLI's output.
 pub(crate) const CONSUL: &str = "Consul";
 
 /// The product name to print when the binary is invoked as `called`.

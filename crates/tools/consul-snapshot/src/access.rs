@@ -25,7 +25,7 @@ const LINKS_LOST: &str = "it links a policy or role that cannot be restored";
 
 type Checked<T> = std::result::Result<T, String>;
 
-/// Policies or roles that cannot be converted.
+/// The ACL policies or roles that cannot be converted.
 #[derive(Default)]
 struct Lost {
     ids: BTreeSet<Str>,
@@ -88,8 +88,8 @@ fn same_rules(a: &str, b: &str) -> bool {
 
 impl Access {
     pub(crate) fn token(&mut self, mut record: Value, out: &mut Output<'_>) -> Result<()> {
-        // Drop the legacy `Type` field that older Consul versions store.
-        // Keep it only for a management token that lacks the management policy.
+        // Ignore the legacy `Type` field that older Consul versions store. It still matters only on a management token that does not link
+        // the `global-management` policy.
         let is_management = |link: &Value| link.text("ID").is_ok_and(|id| id == GLOBAL_MANAGEMENT);
         if record.text("Type")? != "management" || record.list("Policies")?.iter().any(is_management) {
             record.take("Type");

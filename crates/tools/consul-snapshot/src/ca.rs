@@ -8,15 +8,15 @@ use types::{
     ca::{CaConfig, CaProviderState, CaRoot, VAULT},
 };
 
-/// The number of serial numbers to skip, because Consul may have kept signing after the snapshot was saved.
+/// How far to advance the CA's serial number, because Consul may have signed more certificates after the snapshot was saved.
 const SERIAL_GAP: u64 = 1 << 32;
 
 #[derive(Default)]
 pub(crate) struct Ca {
     config: Option<CaConfig>,
     roots: Vec<CaRoot>,
-    /// All past and current keys of the built-in CA provider.
-    /// A key has a certificate here only if it is a secondary datacenter's intermediate key.
+    /// All past and current private keys of the built-in CA provider. Only a secondary datacenter's intermediate key is stored with its
+    /// certificate.
     keys: Vec<CaProviderState>,
     serial: u64,
 }
@@ -97,8 +97,8 @@ impl Ca {
         }
     }
 
-    /// Finds the private key that signs leaf certificates, by trying each key against the certificate.
-    /// Consul's key IDs differ between versions.
+    /// Finds the private key that signs leaf certificates. It tries each key against the CA certificate, because Consul's key IDs differ
+    /// between versions.
     fn signing_state(&self, active: &CaRoot) -> std::result::Result<CaProviderState, String> {
         let newest = active.intermediate_certs.last().map(|pem| pem.trim());
         let found = self.keys.iter().find_map(|key| {

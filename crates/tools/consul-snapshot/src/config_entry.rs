@@ -99,7 +99,8 @@ fn add(json: &Json, tenancy: &Tenancy, index: RaftIndex, out: &mut Output<'_>) -
             ..ConfigEntry::new(EntryKind::ServiceIntentions, &name)
         };
         entry.body = EntryBody::ServiceIntentions(Box::new(deny_all(json)));
-        // Compute the precedence of each source. Ignore validation errors: storing the entry is safe, because it only denies.
+        // Call `prepare_stored` to compute each source's precedence. Ignore its validation errors, because an entry that only denies is
+        // safe to store.
         let _refused = entries::prepare_stored(&mut entry);
         out.add(Row::Entry(entry))?;
     }
@@ -107,8 +108,8 @@ fn add(json: &Json, tenancy: &Tenancy, index: RaftIndex, out: &mut Output<'_>) -
     Ok(())
 }
 
-/// Builds a deny-all replacement for intentions that cannot be converted. Dropping them could let wildcards or the default policy
-/// allow denied calls.
+/// Builds a deny-all replacement for intentions that cannot be converted. If they were dropped, a wildcard intention or the default policy
+/// could allow calls that they denied.
 fn deny_all(entry: &Json) -> ServiceIntentions {
     let everyone = json!({ "Name": ANY });
     let mut sources = BTreeMap::new();

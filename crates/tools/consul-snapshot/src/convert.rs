@@ -38,7 +38,7 @@ pub struct Converted {
 }
 
 impl Converted {
-    /// Returns the header to prepend to the output. `index` is the `Index` of the archive's metadata.
+    /// Returns the snapshot header to prepend to the converted records. `index` is the `Index` in the archive's metadata.
     ///
     /// # Errors
     /// The index is too high.
@@ -68,7 +68,7 @@ impl Output<'_> {
 
     pub(crate) fn raft_index(&mut self, create: u64, modify: u64) -> Result<RaftIndex> {
         self.index = checked_index(self.index.max(create).max(modify))?;
-        // Use at least 1: older versions save no indexes for nodes, and a check-and-set treats 0 as a missing row.
+        // Raise an index of 0 to 1, because a check-and-set treats 0 as a missing row. Older Consul versions save no indexes for nodes.
         Ok(RaftIndex { create: create.max(1), modify: modify.max(1) })
     }
 }
@@ -132,8 +132,8 @@ impl Pending {
                     record.text("Key")? == "intention-format" && record.text("Value")? == "config-entry";
                 Ok(())
             }
-            // Drop KV tombstones, but count their indexes towards the snapshot's highest index. Tombstones only keep query indexes from
-            // going backwards, and the highest index does the same after a restore.
+            // Drop KV tombstones, but count their indexes towards the snapshot's highest index. That is enough to keep query indexes from
+            // going backwards after the restore.
             Kind::Tombstone => out.index_of(&record).map(|_index| ()),
             // Safe to skip: free virtual IPs are recomputed, federation states are republished, and incomplete chunked writes were
             // never acknowledged.
@@ -152,7 +152,7 @@ impl Pending {
         }
     }
 
-    /// Reads a row of Consul's index table. Most rows hold a table's last index, but some hold state.
+    /// Converts a row of Consul's `index` table. Most rows hold another table's last Raft index, but some hold other state.
     fn index(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
         let (key, value) = (record.text("Key")?, checked_index(record.int("Value")?)?);
         match key.as_str() {

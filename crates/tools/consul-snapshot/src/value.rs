@@ -14,7 +14,7 @@ const RECORD_VALUES_MAX: u64 = 1_000_000;
 const DEPTH_MAX: usize = 100;
 /// The maximum number of bytes preallocated for a raw value.
 const RESERVED_BYTES_MAX: u64 = 64 << 10;
-/// The highest accepted Raft index. Higher indexes are reserved for writes after the restore.
+/// The highest Raft index accepted from a snapshot. It leaves room for the indexes of writes after the restore.
 const INDEX_MAX: u64 = 1 << 62;
 /// Seconds from the year 1, where Go's times begin, to 1970.
 const UNIX_EPOCH_S: i64 = 62_135_596_800;
@@ -196,7 +196,7 @@ impl Value {
         matches!(self, Self::Nil)
     }
 
-    /// The content of a raw value; `name` is for the error.
+    /// Returns the bytes of a MessagePack string. `name` identifies the field in the error message.
     pub(crate) fn as_bytes(&self, name: &str) -> Result<&[u8]> {
         match self {
             Self::Nil => Ok(&[]),

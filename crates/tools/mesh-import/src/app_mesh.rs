@@ -67,8 +67,8 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
     injection(cx);
     cx.note("callers without a proxy are refused; set MutualTLSMode = \"permissive\" on services that the old mesh still calls");
     if !is_open && !nodes.all.is_empty() {
-        // App Mesh lets a virtual node call only its backends. Report this restriction instead of enforcing it, because a wildcard deny
-        // intention would also block services that are not in the input.
+        // App Mesh lets a virtual node call only its backends. Report that this is not enforced. Enforcing it would need a wildcard deny
+        // intention, which would also block services that are not in the input.
         let text = "nodes can also call services that are not their backends, unless default_intention_policy is \"deny\"";
         cx.notes.push(differs("VirtualNode", "spec.backends", text));
         if Directory::new(cx, "Mesh").objects.is_empty() {

@@ -10,8 +10,8 @@ use types::{
     entry::{EntryBody, Sink, Value},
 };
 
-/// The limit on the estimated memory of the input, its parsed form, the entries and the report. It keeps the process within 1 GiB of
-/// address space, with a margin.
+/// The limit on an import's estimated memory: the input, its parsed form, the entries and the report. It keeps the process well within 1
+/// GiB of address space.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
 /// The limit on work, in steps. A step is roughly one comparison of two names.
 const STEPS_MAX: usize = 200_000_000;

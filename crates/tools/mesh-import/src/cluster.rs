@@ -59,7 +59,7 @@ impl<'a, T: Clone> LabelIndex<'a, T> {
         }
     }
 
-    /// Returns the items that have the rarest of the labels, a superset of the items that have all labels.
+    /// Returns candidates for a label selector: the items that have its least common label. The caller must check the other labels.
     fn candidates<'s>(&'s self, namespace: Option<&'s str>, labels: &Labels<'s>) -> &'s [T] {
         let index: &'s HashMap<(Option<&'s str>, &'s str, &'s str), Vec<T>> = &self.0;
         let list = |(key, value): (&&'s str, &&'s str)| {
@@ -96,7 +96,7 @@ impl<'a> Selector<'a> {
         field.exists().then(|| Self { labels, expressions, is_understood: field.is_converted() })
     }
 
-    /// The budget steps for evaluating the selector once.
+    /// The cost of evaluating the selector once, in steps of the import's work budget.
     pub fn weight(&self) -> usize {
         self.labels.len() + self.expressions.iter().map(|(.., values)| 1 + values.len()).sum::<usize>()
     }
@@ -269,8 +269,9 @@ impl<'a> Cluster<'a> {
         candidates.filter(|&i| matches(selector, &self.workloads[i].labels)).collect()
     }
 
-    /// Returns the Services of the pods that match `selector`, in one namespace or in all, sorted by name. A Service without a workload in
-    /// the input is included if its own selector is a superset or subset of `selector`.
+    /// Returns the Services whose pods match `selector`, in one namespace or in all, sorted by name.
+    ///
+    /// If the input has no pods for a Service, it matches when its own selector is a superset or subset of `selector`.
     pub fn selected(&self, namespace: Option<&str>, selector: &Labels<'_>) -> Vec<Selected> {
         let workloads = self.matching_workloads(namespace, selector);
         let mut names: BTreeSet<&Name> =
@@ -298,8 +299,8 @@ impl<'a> Cluster<'a> {
         names.into_iter().map(selected).collect()
     }
 
-    /// Returns the Services that might select matching pods: they have no workload in the input, and their selector does not contradict
-    /// `selector`.
+    /// Returns the Services whose pods might match `selector`. These are the Services with no workload in the input whose own selector does
+    /// not contradict it.
     pub fn undecided(&self, namespace: Option<&str>, selector: &Labels<'_>) -> Vec<Name> {
         let mut out = Vec::new();
         for (keys, index) in &self.bare_by_keys {

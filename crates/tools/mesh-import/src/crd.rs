@@ -50,14 +50,14 @@ pub(crate) fn render(import: &Import) -> (Vec<String>, Vec<Note>) {
     (texts, notes)
 }
 
-/// Information about all entries that is needed to render any one of them.
+/// Lookups over all config entries, which rendering any single entry needs.
 struct Index<'a> {
     source: Source,
     service_ports: &'a BTreeMap<Name, u32>,
     /// For each gateway, the namespaces of its routes.
     route_namespaces: BTreeMap<Name, BTreeSet<&'a str>>,
     gateways: BTreeMap<Name, &'a ApiGateway>,
-    /// The gateways with a route that blocks requests.
+    /// The gateways that have a route whose policy rejects requests.
     blocking_gateways: BTreeSet<Name>,
     /// Path prefixes that have to be written as regular expressions.
     text_prefixes: BTreeSet<&'a str>,

@@ -17,7 +17,7 @@ pub const INPUT_BYTES_MAX: usize = 128 << 20;
 
 /// The App Mesh kinds, each with its key in the AWS CLI's `describe` output.
 ///
-/// The order matters. A document's kind is the first one for which it has the field `<key>Name`, such as `routeName`.
+/// The order matters: a document gets the first kind whose name field it contains, such as `routeName` for `route`.
 const AWS_KINDS: [(&str, &str); 7] = [
     ("Route", "route"),
     ("GatewayRoute", "gatewayRoute"),
@@ -178,7 +178,7 @@ fn take(node: Node, key: &str) -> Option<Node> {
 }
 
 impl Found<'_> {
-    /// Adds a document. `implied` supplies the API version and kind for items of a typed list, which omit both.
+    /// Adds one YAML document. `implied` is the default `apiVersion` and `kind`, which the items of a list such as `ServiceList` omit.
     fn add(&mut self, file: &str, node: Node, implied: (&str, &str)) {
         if !self.budget.spend(Cost::work(1, 1 + (implied.0.len() + implied.1.len()) / 32)) {
             return;

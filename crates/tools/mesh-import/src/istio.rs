@@ -67,7 +67,8 @@ pub(crate) struct Converter<'c, 'a> {
     unlisted: BTreeSet<Name>,
     /// The protocol written to each service's `service-defaults`.
     protocols: BTreeMap<Name, &'static str>,
-    /// Services that some route reaches without a subset. A splitter or default subset would divert that traffic.
+    /// Services that some route targets without naming a subset. They must not get a splitter or default subset, which would divert that
+    /// traffic.
     reached_whole: BTreeSet<Name>,
     /// Services with a subset that no DestinationRule defines.
     assumed_subsets: BTreeSet<Name>,
@@ -184,7 +185,8 @@ fn exported_to(object: &Object) -> Option<Vec<&str>> {
     Some(namespaces.collect::<BTreeSet<_>>().into_iter().collect())
 }
 
-/// Reports a field that Istio ignores because an older object overrides it. Without timestamps, the winner is a guess.
+/// Reports a field that Istio ignores because the older object `winner` overrides it. Without creation timestamps, the report says that the
+/// order was guessed.
 fn superseded(field: &Field<'_>, winner: &Object) {
     match winner.created().is_empty() || field.object.created().is_empty() {
         true => field.lost(format!("Istio applies only the oldest; {} was taken to be that", winner.title())),

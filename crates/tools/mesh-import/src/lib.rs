@@ -95,7 +95,7 @@ pub struct Import {
     /// The lines of the import report, sorted.
     pub notes: Vec<Note>,
     source: Source,
-    /// A port of each Kubernetes Service in the input.
+    /// For each Kubernetes Service in the input, one of its ports.
     service_ports: BTreeMap<Name, u32>,
 }
 
@@ -115,7 +115,7 @@ impl Import {
 
 /// The inputs and outputs of the converters.
 pub(crate) struct Context<'a> {
-    /// Sorted by group, kind, namespace and name, without duplicates.
+    /// The input objects, sorted by group, kind, namespace and name, without duplicates.
     objects: &'a [Object],
     /// Every namespace that the input names.
     namespaces: BTreeSet<&'a str>,

@@ -178,7 +178,8 @@ fn by_caller<'a>(sources: &'a [IntentionSource], owner: &Tenancy) -> BTreeMap<Ca
     sources.iter().map(|source| (caller(source), source)).collect()
 }
 
-/// Returns the source that applies to a caller: an exact match, or else a wildcard. A sameness group includes local services.
+/// Returns the intention source that applies to a caller: an exact match, or else a wildcard. A source that names a sameness group also
+/// applies to local callers.
 fn matching_source<'a>(
     sources: &BTreeMap<Caller, &'a IntentionSource>,
     caller: &Caller,
@@ -214,8 +215,8 @@ fn intentions(
         return Err("the stored entry requires a different JWT; -overwrite replaces it".to_owned());
     }
     let (old_sources, new_sources) = (by_caller(&old.sources, owner), by_caller(&new.sources, owner));
-    // Keep honouring stored intentions from a named caller to the destination `*`.
-    // A stored `*` to `*` intention is only a default, which the import overrides.
+    // Preserve the effect of stored intentions from a named source to the destination `*`. Skip a stored `*` to `*` intention: it is only a
+    // default, which the import overrides.
     let mut general = by_caller(&body(ANY).sources, owner);
     general.retain(|caller, _| caller.3 != ANY);
     let mut callers = new_sources.clone();

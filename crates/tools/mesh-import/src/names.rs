@@ -29,7 +29,7 @@ impl Name {
         if self.namespace == namespace { Str::default() } else { self.namespace.clone() }
     }
 
-    /// Returns the service and namespace fields for a reference from the entry `from`. Both are empty for a self-reference.
+    /// Returns the service and namespace with which the entry `from` refers to this service. Both are empty if the entry refers to itself.
     pub(crate) fn relative_to(&self, from: &Self) -> (Str, Str) {
         (if self == from { Str::default() } else { self.name.clone() }, self.namespace_from(&from.namespace))
     }

@@ -52,7 +52,7 @@ impl Object {
     /// `identity` is the object's group, kind, namespace and name.
     pub fn new(identity: [&str; 4], location: String, body: Node, budget: &Rc<Budget>) -> Self {
         let text = location.len() + identity.iter().map(|part| part.len()).sum::<usize>();
-        // Charge three times the size, because lists grow by doubling and several indexes refer to the object.
+        // Charge the memory budget three times the object's size, to allow for `Vec` growth and for the lookup tables that refer to it.
         budget.spend(Cost::memory(3, size_of::<Self>() + text));
         let [group, kind, namespace, name] = identity.map(str::to_owned);
         Self {
@@ -178,14 +178,14 @@ impl<'a> Field<'a> {
         self.exists().then_some(self)
     }
 
-    /// Whether the field was fully converted: every part was read, and none was malformed or reported as lost. Check this after
-    /// reading a match or an allow rule, and drop the rule if it is false.
+    /// Whether every part of the field was read, with nothing malformed or reported as lost. Callers must drop a match or an allow rule for
+    /// which this is false.
     pub fn is_converted(&self) -> bool {
         self.node.is_none_or(Node::is_converted)
     }
 
     fn mark(&self, mark: Mark) {
-        // A node's read mark never moves back to an earlier state, so reading a field twice changes nothing.
+        // Only raise the node's mark, never lower it, so that reading a field a second time has no effect.
         if let Some(node) = self.node.filter(|node| (node.mark.get() as u8) < mark as u8) {
             node.mark.set(mark);
         }
@@ -332,7 +332,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Reports the field as not converted, and marks it as read. Like all notes, this is recorded even if the field is absent.
+    /// Reports the field as not converted, and marks it as read. The note is added even if the field is absent.
     pub fn lost(&self, text: impl Into<String>) {
         self.mark(Mark::Dropped);
         self.note(Level::Lost, text.into());

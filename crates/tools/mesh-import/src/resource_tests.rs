@@ -115,7 +115,7 @@ fn exposed<'a>(entries: impl Iterator<Item = &'a ConfigEntry>) -> BTreeSet<Strin
             _ => {}
         }
     }
-    // Ignore the controller's placeholder for rules without a backend.
+    // Ignore the placeholder backend that the Kubernetes controller generates for a rule without one.
     out.retain(|item| !item.contains("unavailable"));
     out
 }

@@ -59,7 +59,8 @@ impl Entries for State {
     }
 
     fn default_group(&self, _partition: &Tenancy) -> Option<&ConfigEntry> {
-        // Sameness groups can be ignored, because failover to a sameness group never invalidates a discovery chain.
+        // Report no default sameness group. Validation does not need one, because failover to a sameness group never invalidates a
+        // discovery chain.
         None
     }
 }
@@ -130,7 +131,7 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
     drafts.sort_by_key(|draft| stage(&draft.entry));
     let (mut state, mut out) = (State::default(), Vec::new());
     for Draft { mut entry, origins } in drafts {
-        // Charge the budget for the copies made to validate and print the entry. Printing builds trees several times the entry's size.
+        // Charge the memory budget for validating and printing the entry. Printing temporarily needs several times the entry's size.
         let bytes = body_size(&entry.body);
         if !origins.first().is_some_and(|origin| origin.reserve(2, bytes) && origin.borrow(12, bytes)) {
             break;
@@ -156,7 +157,7 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
             }
         }
         if matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter) {
-            // Charge the budget for the validation, which traversed every splitter reachable from the entry.
+            // Charge the import's work budget for the validation above, which traversed every splitter reachable from the entry.
             let size = Validator::default().size(&View::new(&state, &entry.tenancy), &entry.name);
             origins[0].work(1, size.map_or(0, |size| size.bytes));
         }
@@ -173,14 +174,14 @@ pub(crate) fn blocks(policy: &RoutePolicy) -> bool {
         || policy.fault.as_ref().is_some_and(|fault| fault.abort.is_some())
 }
 
-/// The number of hostnames and parent references that [`restrict`] revalidates, summed over the rules of an `http-route`.
+/// Estimates the work that [`restrict`] does on an `http-route`: it revalidates every hostname and parent reference once per rule.
 fn retries(entry: &ConfigEntry) -> usize {
     let EntryBody::HttpRoute(route) = &entry.body else { return 0 };
     route.rules.len().saturating_mul(route.hostnames.len() + route.parents.len())
 }
 
-/// Reduces an invalid entry to its access restrictions, and describes the new behaviour. Returns `None` if the entry can be dropped
-/// without widening access.
+/// Replaces an invalid entry with a version that only restricts access, and returns a description of the effect. Returns `None` if the
+/// entry can be dropped without widening access.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds restrict nothing")]
 fn restrict(entry: &mut ConfigEntry) -> Option<&'static str> {
     let empty = ConfigEntry { tenancy: entry.tenancy.clone(), ..ConfigEntry::new(entry.kind(), &entry.name) };
@@ -203,14 +204,15 @@ fn restrict(entry: &mut ConfigEntry) -> Option<&'static str> {
                 router.routes.push(Clone::clone(route));
                 is_valid(EntryBody::ServiceRouter(router))
             };
-            // Make the invalid routes return 503.
-            // If each route is valid on its own, the error lies with some destination, so all routes return 503.
+            // Make the invalid routes return 503. If every route is valid on its own, some destination must be at fault, so all routes
+            // return 503.
             let all_valid = routes.iter().all(alone);
             for route in routes.iter_mut().filter(|route| all_valid || !alone(route)) {
                 let blocked = route.destination.as_ref().is_some_and(|to| blocks(&to.policy));
                 route.destination =
                     Some(RouteDestination { policy: respond(UNAVAILABLE), ..Default::default() });
-                // Turn a blocking route with an invalid match into a catch-all. Dropping it would pass its requests to later routes.
+                // If a route rejects requests and its match is invalid, make it match everything. Dropping it would let its requests
+                // through to later routes.
                 if blocked && !alone(route) {
                     route.matches = None;
                 }

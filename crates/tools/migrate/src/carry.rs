@@ -7,10 +7,10 @@ use crate::{
 use serde_json::Value;
 use types::{Tenancy, acl::TOKEN_LIFE_MIN_MS};
 
-/// The minimum remaining lifetime of a copied token. Covers the delay until the write, and clock skew.
+/// A token is copied only if it is valid for at least this much longer. The margin covers clock skew and the delay until the write.
 const EXPIRY_MARGIN_MS: u64 = 5_000;
 
-/// The cluster properties that affect the meaning of an object.
+/// The properties of a cluster that determine whether an object can be copied to or from it unchanged.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Profile {
     /// The cluster's identity: its trust domain or, without a mesh, the lowest server ID.

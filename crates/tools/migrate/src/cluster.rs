@@ -104,7 +104,7 @@ impl Cluster {
     pub(crate) async fn profile(&self) -> Result<Profile, Error> {
         let own = self.get("/v1/acl/token/self", Vec::new()).await?;
         let acls = own.status != 401;
-        // Require a token, because anonymous responses do not indicate that ACLs filtered a listing.
+        // Require a token if ACLs are enabled. Without one, a listing could be filtered by ACLs with no sign of that in the response.
         if acls && !self.has_token && matches!(own.status, 200 | 403) {
             return Err(Error::Fatal(self.error("ACLs are enabled, so a token is required").to_string()));
         }

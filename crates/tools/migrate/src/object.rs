@@ -193,9 +193,9 @@ pub(crate) fn short_hash(value: &Value) -> String {
 /// Why an object is not copied. A destination object that has a `Hold` must not be changed either.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Hold {
-    /// The object is specific to its cluster.
+    /// The object is not copied, because it is specific to its cluster. Holds the reason.
     Skip(&'static str),
-    /// The object should be copied, but cannot be.
+    /// The object is selected but cannot be copied. Holds the reason.
     Refuse(String),
 }
 
@@ -214,7 +214,7 @@ pub(crate) struct Object {
     /// The request body of a write. For a KV key, `[flags, base64 value]`.
     pub(crate) body: Value,
     pub(crate) digest: Digest,
-    /// A copy of `body` with its lists in the order that the cluster returned, if sorting changed that order.
+    /// A copy of `body` with its lists in the cluster's original order. `None` if sorting did not change that order.
     pub(crate) unsorted: Option<Box<Value>>,
     /// The object's cluster-assigned IDs. There are several only if a cluster has identical binding rules.
     pub(crate) handles: Vec<String>,

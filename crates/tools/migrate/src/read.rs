@@ -133,7 +133,8 @@ impl<'a> Reader<'a> {
         let path = "/v1/config/service-intentions";
         let answer = self.cluster.get(path, scope.params()).await?;
         let rows: Option<Vec<Value>> = match self.cluster.decode(path, &answer) {
-            // A release that cannot list the namespace `*` cannot store `*/*` intentions either, so there is nothing to read.
+            // Treat this error as an empty listing. A Praetor release that cannot list the namespace `*` cannot store `*/*` intentions
+            // either.
             Err(e) if profile.praetor && e.is(Cause::NoWildcardNamespace) => return Ok(()),
             rows => rows?,
         };

@@ -1,5 +1,6 @@
-//! Normalizes API responses into objects. Cluster-assigned fields are removed. Unknown fields are kept, so that a destination that
-//! cannot store them reports an error.
+//! Normalizes API responses into comparable objects, by removing the fields that the cluster assigns.
+//!
+//! Unknown fields are kept, so that a destination that cannot store them reports an error.
 
 use crate::object::{Hold, Id, Kind, Object, Scope, items, short_hash, text};
 use serde::Deserialize;
@@ -37,7 +38,8 @@ fn each(row: &mut Value, key: &str, change: impl FnMut(&mut Value)) {
 enum Order {
     /// Sorted for comparison, because some Consul and Praetor versions reorder these lists.
     Sorted,
-    /// The cluster's own order, used for writes. Tools such as Ansible would report a different order as a change.
+    /// The order in which the source cluster lists the items. Writes keep it, because tools such as Ansible report a reordering as a
+    /// change.
     AsListed,
 }
 
@@ -51,7 +53,7 @@ impl Order {
     }
 }
 
-/// Removes the values that mean "not set". `false`, `0` and `{}` stay: in optional blocks they override a default.
+/// Removes the values that mean "not set". Keeps `false`, `0` and `{}`, because in an optional block they override a default.
 fn prune(value: &mut Value, scope: &Scope) {
     match value {
         Value::Array(list) => list.iter_mut().for_each(|item| prune(item, scope)),
@@ -74,7 +76,8 @@ fn prune(value: &mut Value, scope: &Scope) {
     }
 }
 
-/// Applies the normalization common to all kinds. `assigned` lists additional fields to remove.
+/// Builds an object from a listing row, removing unset values and the fields that every cluster assigns. `assigned` names more fields to
+/// remove.
 fn finish(scope: &Scope, mut row: Value, assigned: &[&str], needs: Vec<Id>) -> Object {
     let index = row["ModifyIndex"].as_u64().unwrap_or(0);
     let handles = row["ID"].as_str().map(str::to_owned).into_iter().collect();
@@ -169,7 +172,8 @@ fn in_order(kind: Kind, scope: &Scope, mut row: Value, order: Order) -> Option<(
     Some((Id::new(kind, scope, &name), object))
 }
 
-/// Converts a namespace. Of the `default` namespace, only the default policies and roles are copied; returns `None` if it has neither.
+/// Converts a namespace for copying. For the `default` namespace, only its default policies and roles are copied, so the result is `None`
+/// if it has none.
 fn namespace(scope: &Scope, mut row: Value, order: Order) -> Option<Object> {
     let mut acls = row["ACLs"].clone();
     let mut needs = links(&mut acls, "PolicyDefaults", Kind::Policy, scope, order);
@@ -185,7 +189,7 @@ fn namespace(scope: &Scope, mut row: Value, order: Order) -> Option<Object> {
 fn token(scope: &Scope, mut row: Value, order: Order) -> Option<(Id, Object)> {
     let method = text(&row, "AuthMethod");
     if !method.is_empty() {
-        // Login tokens can be numerous, so one object represents all tokens of an auth method.
+        // Report all tokens issued by one auth method as a single skipped object, because there can be very many.
         let hold =
             Some(Hold::Skip("login tokens cannot be created through the API; their holders log in again"));
         let id = Id::new(Kind::Token, scope, &format!("login/{method}"));
@@ -232,14 +236,14 @@ fn query(scope: &Scope, row: Value) -> (Id, Object) {
     (id, query)
 }
 
-/// Whether an agent runs on `node`, a row of `/v1/internal/ui/nodes`. An agent's node metadata counts too, because it can be registered
-/// before the `serfHealth` check.
+/// Whether an agent runs on `node`, a row of `/v1/internal/ui/nodes`. The node metadata is checked too, because an agent can register it
+/// before its `serfHealth` check exists.
 pub(crate) fn has_agent(node: &Value) -> bool {
     items(&node["Checks"]).iter().any(|check| text(check, "CheckID") == "serfHealth")
         || node["Meta"].get("consul-network-segment").is_some()
 }
 
-/// Builds a placeholder for a node that runs an agent, and must not be written.
+/// Builds a placeholder that makes the copy skip a node, because an agent runs on that node.
 pub(crate) fn agent_node(scope: &Scope, name: &str) -> (Id, Object) {
     let hold = Some(Hold::Skip(AGENT));
     (Id::new(Kind::Node, &scope.top(), name), Object { hold, ..Object::new(Value::Null) })
@@ -249,8 +253,8 @@ pub(crate) fn is_agent(object: &Object) -> bool {
     object.hold == Some(Hold::Skip(AGENT))
 }
 
-/// Converts an external node and its services in one namespace to `/v1/catalog/register` bodies. Each body includes its checks, so that a
-/// node or service never appears healthy before its checks are registered.
+/// Converts an external node and its services in one namespace to `/v1/catalog/register` bodies. Each body includes the checks, so that
+/// nothing appears healthy merely because its checks are still missing.
 pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec<(Id, Object)> {
     let name = text(row, "Node");
     let node = Id::new(Kind::Node, &scope.top(), name);

@@ -272,7 +272,7 @@ impl World {
 
     fn wan_address(&self, dc: u8, n: u8) -> Result<String> {
         Ok(match &self.net {
-            // A datacenter's gateways share one WAN interface, so the second uses another port.
+            // The gateways of a datacenter share one WAN address, so each uses its own port.
             Some(net) if dc == 2 => format!("{}:{GATEWAY_PORT}", net.gate(2)),
             Some(net) => format!("{}:{}", net.wan(dc), GATEWAY_PORT + u16::from(n) - 1),
             None => format!("{}:{GATEWAY_PORT}", self.ip(dc, 8 + n)?),

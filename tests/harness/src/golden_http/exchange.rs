@@ -139,7 +139,7 @@ fn judge(case: &Case, expect: &Expect, reply: &Reply, body: &Value, vars: &Vars)
     out
 }
 
-/// Saves the values that the case names, and reports the missing ones.
+/// Saves the response values listed under the case's `save` key for later cases. Returns a diff for each missing value.
 fn save(case: &Case, reply: Reply, body: &Value, memory: &mut Memory) -> Vec<Diff> {
     let mut out = Vec::new();
     for (name, path) in &case.save {

@@ -56,9 +56,9 @@ pub struct Outcome {
     pub diffs: Vec<String>,
 }
 
-/// Replays all cases in order, against an agent configured by `agent.json` in the folder `settings`.
+/// Replays all cases in order, against an agent configured by `agent.json` in the directory `settings`.
 ///
-/// A mismatching case is retried until `RETRY_TIMEOUT`. Cases that match `listed` are retried only for as long as the recording says.
+/// A mismatching case is retried until `RETRY_TIMEOUT`. An expected failure (`listed`) is retried only for its recorded retry time.
 ///
 /// # Errors
 /// The agent does not start, or exits during the replay.

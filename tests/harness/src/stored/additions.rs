@@ -10,7 +10,7 @@ const FORMAT_3: &str = include_str!("../../../fixtures/format-3/extra.txt");
 const PARAGRAPHS: [(RangeInclusive<u8>, &str, &str); 9] = [
     (2..=3, FORMAT_2, "# What format 2 added"),
     (2..=3, FORMAT_2, "PUT /v1/config?ns=spare"),
-    // Later releases load a stored prepared query with this regular expression, but refuse to create one.
+    // Only format 2 can create the prepared query with this regular expression. Later releases merely load it.
     (2..=2, FORMAT_2, "# A regular expression"),
     (3..=3, FORMAT_3, "# Named ports"),
     (3..=3, FORMAT_3, "# Every added field"),

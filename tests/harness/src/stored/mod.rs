@@ -122,7 +122,7 @@ fn read(http: SocketAddr, path: &str, param: &str) -> Said {
     Said { status, body: serde_json::from_str(&body).unwrap_or(Value::String(body)) }
 }
 
-/// Corrects a recorded response for a bug in the release that produced it. Up to format 2, token listings ignored the namespace.
+/// Adjusts a recorded response for a bug in the release that produced it: up to storage format 2, token listings ignored the namespace.
 fn corrected(path: &str, recorded: &Said) -> Said {
     let mut response = recorded.clone();
     if let (Some(query), Value::Array(tokens)) = (path.strip_prefix("/v1/acl/tokens"), &mut response.body) {
@@ -134,7 +134,7 @@ fn corrected(path: &str, recorded: &Said) -> Said {
 /// Removes the rows that earlier releases lack: the keyrings of the partitions' gossip pools.
 fn without_additions(path: &str, mut response: Said) -> Said {
     if let ("/v1/operator/keyring", Value::Array(pools)) = (path, &mut response.body) {
-        // An older client agent reports the partition in `Messages`.
+        // Keep only the keyrings of the default partition. An older client agent reports a keyring's partition in `Messages`.
         pools.retain(|pool| pool["Partition"].is_null() && pool["Messages"]["(partition)"].is_null());
     }
     response
@@ -185,7 +185,7 @@ fn compare(at: &str, before: &Value, now: &Value, except: &[&str], out: &mut Vec
             }
         }
         (Value::Array(before), Value::Array(now)) => {
-            // A rotated-out root is pruned after some days.
+            // Ignore inactive CA roots, because they are pruned some days after a rotation.
             let lasts = |v: &&Value| v["Active"] != false;
             let (before, now): (Vec<_>, Vec<_>) =
                 (before.iter().filter(lasts).collect(), now.iter().filter(lasts).collect());
@@ -198,8 +198,8 @@ fn compare(at: &str, before: &Value, now: &Value, except: &[&str], out: &mut Vec
         }
         // `null` and an empty list are equivalent.
         (Value::Null, Value::Array(now)) if now.is_empty() => {}
-        // Allow two Raft indexes to exceed the recorded ones. The CA's index rises when an old root is pruned, which depends on the date.
-        // An API gateway's index rises when its status changes, which released versions did not do.
+        // Two kinds of `ModifyIndex` may be higher than recorded. The CA's rises when an old root is pruned, which depends on the date. An
+        // API gateway's rises on a status change, which it did not do in released versions.
         (Value::Number(before), Value::Number(now))
             if (at.starts_with("/v1/connect/ca/") || at.starts_with("/v1/config/api-gateway"))
                 && at.ends_with(".ModifyIndex")

@@ -41,7 +41,7 @@ pub fn record(binary: &Path, into: &Path) -> Result<()> {
     let both = Datacenter::start(binary, dir.path())?;
     store(both.server(), SERVERS)?;
     both.wait_snapshot()?;
-    // These writes, and the client's sync of its services, become log entries after the snapshot.
+    // Make more writes after the Raft snapshot, so that the recorded data also has log entries to replay.
     store(both.server(), &extra)?;
     store(both.client(), AGENT)?;
     let recorded = Recorded {

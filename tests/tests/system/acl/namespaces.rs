@@ -86,7 +86,7 @@ fn namespace_defaults_apply_to_its_tokens() -> Result<()> {
     ensure!(set("shop", &json!({ "RoleDefaults": [{ "Name": "reader" }] }), MANAGEMENT).status == 200);
     ensure!(sees(&web)?);
 
-    // A namespace's default policies do not apply to the anonymous token, and never restrict a management token.
+    // A namespace's default policies apply to an ordinary token, but not to the anonymous token. They never restrict a management token.
     ensure!(set("default", &by_policy, MANAGEMENT).status == 200);
     let bare = manage(server, "PUT", "/v1/acl/token", &json!({}))?;
     ensure!(sees(bare["SecretID"].as_str().context("no secret")?)? && !sees("")?);

@@ -88,8 +88,8 @@ fn a_client_starts_on_a_full_or_read_only_disk_and_recovers() -> Result<()> {
         ensure!(checks(&agent).contains("passing"));
         ensure!(put(&agent, "maintenance?enable=true", "") == 500 && !checks(&agent).contains("maintenance"));
         ensure!(put(&agent, "check/pass/alive", "") == 200);
-        // Before a TTL update is accepted, the check's saved status must be invalidated.
-        // That works on a full disk, but not on a read-only one.
+        // The agent accepts a worse TTL status only if it can invalidate the saved one. That works on a full disk, but not on a read-only
+        // one.
         ensure!(put(&agent, "check/warn/alive", "") == if is_full { 200 } else { 500 });
         ensure!(checks(&agent).contains("warning"));
 
@@ -154,7 +154,7 @@ fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Res
     fs::write(&ca, fs::read(&ca)?)?;
     logs("TLS files changed, but are not usable")?;
     ensure!(cpu_time(&pid_file)? - cpu < begun.elapsed() / 2, "it spins");
-    // DNS logs each failure, but only at debug level.
+    // The DNS listener logs every failure, at debug level. The other listeners must log far fewer.
     let count = |failure| agent.log().matches(failure).count();
     ensure!(listeners[..4].iter().all(|(_, failure)| count(*failure) * 4 < count(listeners[4].1)));
 
@@ -180,7 +180,7 @@ fn an_agent_serves_and_exits_while_nobody_reads_its_output() -> Result<()> {
     let mut command = agent.command(&[], &["-log-level", "debug"])?;
     agent.process = Some(Child::start(command.stdout(output))?);
     agent.answers()?;
-    // The log lines of these long requests fill the pipe.
+    // Send requests with long paths, so that their log lines fill the unread stdout pipe.
     let path = format!("/v1/agent/service/{}", "x".repeat(2000));
     for _ in 0..100 {
         ensure!(agent.call("GET", &path, "").status == 404);

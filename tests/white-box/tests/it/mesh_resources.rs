@@ -566,8 +566,8 @@ fn a_config_entry_lets_instances_be_dialed_by_ip() -> Result<()> {
     ensure!(world.write(&json!({ "Kind": "service-defaults", "Name": "db", "TransparentProxy": direct }))?);
     assert_eq!(dialed(&world)?, ["db 10.0.0.2", "db 10.0.0.3"]);
 
-    // The proxy may dial an explicit upstream directly, and other instances of its own service. It must not dial its own IP address or that
-    // of a terminating gateway.
+    // The proxy may dial the instances of an explicit upstream, and other instances of its own service, directly. It must not dial its own
+    // IP address or a terminating gateway's.
     ensure!(
         world.write(
             &json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [{ "Name": "old" }] })

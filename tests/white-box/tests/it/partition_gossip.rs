@@ -90,7 +90,7 @@ fn clients_move_to_their_partitions_pool_and_stay_apart() -> Result<()> {
     for (name, disabled) in [("a", false), ("b", false), ("idle", false), ("quiet", true)] {
         send(&cluster.nodes[0], "PUT", "/v1/partition", &json!({ "Name": name, "DisableGossip": disabled }))?;
     }
-    // Give the simulated old server an unknown datacenter (`dc` tag), so that no agent uses it for Raft or RPC.
+    // Simulate a server of an older release. Its `dc` tag names an unknown datacenter, so that no agent uses it for Raft or RPC.
     let old_server =
         member(&rt, &cluster.nodes[0], None, "old", &[("role", "consul"), ("port", "1"), ("dc", "none")])?;
     for server in &cluster.nodes[..3] {
@@ -129,7 +129,8 @@ fn move_pools(rt: &Runtime, cluster: &Cluster, old_server: &GossipHandle) -> Res
     wait_health(server, "a", "released", "passing")?;
     rt.block_on(old_client.leave());
     wait_health(server, "a", "released", "")?;
-    // The leader handles leaves in order. Having handled this one, it has also handled those of the clients that left the default pool.
+    // The leader processes leave events in order. It has therefore already processed those of the clients that left the default gossip
+    // pool.
     ensure!(wait_health(server, "a", "web", "passing")? == before, "the check changed during the move");
     ensure!(list(a, "/v1/session/list").len() == 1, "the session ended during the move");
     Ok(())
@@ -203,7 +204,7 @@ fn rotate_keys(cluster: &Cluster) -> Result<()> {
 }
 
 fn fail_and_rejoin(cluster: &mut Cluster) -> Result<()> {
-    // A server without the partitions' keyring files gets the separate keys of partition `b` from the other servers.
+    // A server that has lost its partition keyring files fetches the gossip keys of partition `b` from the other servers.
     let name = cluster.leader()?;
     let follower = cluster.nodes[1..3].iter_mut().find(|n| n.name != name).context("a follower")?;
     follower.kill();

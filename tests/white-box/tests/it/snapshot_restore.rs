@@ -36,7 +36,8 @@ fn an_archive_with_correct_checksums_and_no_state_never_enters_the_log() -> Resu
     write!(stream, "PUT /v1/snapshot HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len())?;
     stream.write_all(&body)?;
     let response = std::io::read_to_string(stream)?;
-    // This message shows that the agent rejected the archive before sending it to the servers, whose error starts with "failed to restore".
+    // This message comes from the agent, which shows that the archive never reached the servers. Their error starts with "failed to
+    // restore".
     ensure!(response.contains("failed to read snapshot file: the snapshot is damaged"), "{response}");
     Ok(())
 }

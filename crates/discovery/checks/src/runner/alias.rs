@@ -81,7 +81,7 @@ fn local_status(run: &Run, key: &Key) -> Option<(&'static str, String)> {
         let node = registry.settings().node.name.to_string();
         return Some(missing(service, &node));
     }
-    // Exclude other node aliases, because two of them would keep each other critical forever.
+    // Ignore other node-level alias checks. Two of them that mirror each other would stay critical forever.
     let rows = registry
         .checks_affecting(key)
         .filter(|(k, c)| **k != run.key && !(c.row.service_id.is_empty() && c.is_alias()));

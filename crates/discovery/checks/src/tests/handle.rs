@@ -180,7 +180,7 @@ async fn the_agents_partition_wins_among_registrations_with_one_id() {
     let dir = tempfile::tempdir().unwrap();
     let on_disk = || LocalConfig { data_dir: Some(dir.path().into()), ..config() };
     {
-        // Persist registrations that an earlier release accepted.
+        // Write registration files for several partitions, which an earlier release accepted.
         let a = start_with(on_disk(), FileDefinitions::default(), Servers::default()).await;
         for (partition, port) in [("default", 80), ("a", 1), ("b", 2), ("c", 3)] {
             put(&a, ServiceDefinition { port, tenancy: Tenancy::new(partition, ""), ..web() }).await;

@@ -42,7 +42,7 @@ async fn a_server_that_comes_back_ends_the_backoff() {
     let a = start_with(config(), FileDefinitions::default(), servers).await;
     put(&a, web()).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
-    // The new server has no leader yet, so the first retry fails.
+    // A server joins but has no leader yet, so the sync that this triggers fails.
     a.state.server_added();
     tokio::time::sleep(Duration::from_millis(1)).await;
     a.servers.0.lock().down = false;

@@ -57,7 +57,7 @@ pub(super) fn node(c: &RuntimeConfig) -> Json {
             "ACLDefaultToken": secret(&c.acl.tokens.default),
             "ACLReplicationToken": secret(&c.acl.tokens.replication),
             "ACLDNSToken": secret(&c.acl.tokens.dns),
-            // The field name that earlier releases used.
+            // Repeat the DNS token under the field name that earlier releases used.
             "DNSToken": secret(&c.acl.tokens.dns),
             "DataDir": path(&c.data_dir),
             "EnablePersistence": c.acl.enable_token_persistence,

@@ -67,7 +67,7 @@ pub struct AgentFlags {
     pub extra: Vec<String>,
 }
 
-/// Omits values, which may be secrets.
+/// The `Debug` output omits flag values, which may be secrets.
 impl fmt::Debug for AgentFlags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AgentFlags")

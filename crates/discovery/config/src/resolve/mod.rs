@@ -93,7 +93,7 @@ pub fn build_over(
     auto_config::fill_in(&mut merged, received);
     lenient::client(&mut merged, &mut warnings);
     if !sources.flags.dev {
-        // Dev mode opens both gRPC ports and keeps `ports.grpc` plaintext, so it skips the legacy fallback to TLS on that port.
+        // Skip the legacy fallback that serves TLS on `ports.grpc` in dev mode. Dev mode has a separate gRPC TLS port.
         lenient::grpc_over_tls(&mut merged, &mut warnings);
     }
     let merged = std::sync::Arc::new(merged);

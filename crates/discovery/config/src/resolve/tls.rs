@@ -73,7 +73,7 @@ fn suites(r: &Reader<'_>, path: &str) -> Vec<Str> {
         }
         out.push(Str::new(name));
     }
-    // CBC cipher suites are unsupported. Warn if the list mixes them with other suites. A list of only CBC suites fails startup instead.
+    // Warn that CBC cipher suites are unsupported, if the list also has other suites. A list of only CBC suites is a startup error instead.
     if (1..out.len()).contains(&out.iter().filter(|suite| suite.contains("_CBC_")).count()) {
         r.warn(format!("{path}: the CBC suites are ignored"));
     }
@@ -91,7 +91,7 @@ fn listener(r: &Reader<'_>, part: &str) -> TlsListener {
         if same_part {
             r.error(format!("{suites_path}: TLS 1.3 cipher suites are not configurable"));
         }
-        // Inherited cipher suites do not apply to this TLS version.
+        // Drop cipher suites inherited from `tls.defaults`, because they are not configurable for TLS 1.3.
         cipher_suites.clear();
     }
     TlsListener {

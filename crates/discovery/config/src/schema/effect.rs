@@ -2,7 +2,7 @@
 //!
 //! Remove a key from this list when implementing it.
 
-/// Dotted paths. A stanza's path covers all keys in it.
+/// The dotted paths of the settings that are accepted but not implemented. A block's path covers all keys in it.
 pub const NO_EFFECT_YET: &[&str] = &[
     "acl.role_ttl",
     "advertise_reconnect_timeout",

@@ -87,8 +87,8 @@ fn matcher(selector: &str, param: &str) -> Result<Matcher, String> {
     })
 }
 
-/// Parses flags joined by `|`. As in go-sockaddr, an address matches if its interface has all of the interface flags, or if it has any of
-/// the address properties. `loopback` and `multicast` belong to both groups.
+/// Parses flags joined by `|`. As in go-sockaddr, an address matches if its interface has all the listed interface flags, or if the address
+/// has any listed address flag. `loopback` and `multicast` count as both kinds.
 fn flags(names: &str) -> Result<Matcher, String> {
     let (mut interface, mut address) = (Vec::new(), Vec::<fn(&IfAddr) -> bool>::new());
     for name in names.split('|').map(str::trim) {

@@ -99,7 +99,7 @@ fn walk(found: &mut BTreeMap<String, Found>, fields: &[Field], path: &str, reloa
             None => "",
         };
         match inner {
-            // The `tls` stanzas share the same keys.
+            // Skip `tls.https`, whose keys are documented with the other `tls` blocks.
             Some(_) if matches!(key.as_str(), "tls.https" | "cloud") => {}
             _ if key == "snapshot_agent" || key.starts_with("telemetry.circonus_") => {}
             Some(f) if !repeated(f) && key != "service.tagged_addresses" => walk(found, f, &key, reloads),

@@ -33,7 +33,7 @@ pub fn take_key(written: &mut ConfigEntry) -> bool {
     written.meta.remove(FIELDS_KEY).is_some() && written.body.praetor_fields().is_empty()
 }
 
-/// Why the stored entry's Praetor-only fields cannot be restored, as a message for the client.
+/// The error sent to a client whose write omitted Praetor-only fields that cannot be carried over from the stored entry.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct RestoreError(String);
@@ -78,7 +78,8 @@ fn to_json(entry: &ConfigEntry, praetor_fields: bool) -> Json {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Copies back into `written` the fields that a client dropped. `full` is the stored value, and `known` is that value as the client saw it.
+/// Copies the fields that an older client dropped back into `written`. `full` is the stored value. `known` is `full` without the fields
+/// that such a client does not know.
 fn graft(name: &str, full: &Json, known: &Json, written: &mut Json) -> Result<(), String> {
     match (full, known, written) {
         (Json::Object(full), Json::Object(known), Json::Object(written)) => {

@@ -79,7 +79,7 @@ fn service(v: &Json, s: &mut QueryService) -> Result<(), DecodeError> {
         "enterprisemeta" => ignore(v),
         other => location(other, v, &mut at),
     })?;
-    // Omit a `default` namespace or partition from the prepared query, because storing one would require a newer storage format.
+    // Omit a `default` namespace or partition, because a prepared query that names either one needs a newer storage format.
     let tenancy = at.tenancy(&Tenancy::default());
     s.set_location(without_inherited(at, &Tenancy::default()));
     for target in s.failover.targets.iter_mut().flatten() {

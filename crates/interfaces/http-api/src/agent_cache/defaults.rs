@@ -76,7 +76,7 @@ impl Defaults {
 impl List {
     /// Returns the cached entries. Waits for the initial fetch, but no later than `first_fetch` after the list was created.
     pub(crate) async fn entries(&mut self, first_fetch: Duration) -> Vec<Arc<ConfigEntry>> {
-        // On a timeout, return an empty list.
+        // Wait for the first fetch. If it times out, return an empty list.
         let _ =
             tokio::time::timeout_at(self.created + first_fetch, self.rows.wait_for(Option::is_some)).await;
         self.rows.borrow_and_update().clone().unwrap_or_default()

@@ -68,7 +68,7 @@ struct Connection {
     peer: Option<IpAddr>,
     shutdown: Shutdown,
     spawner: Spawner,
-    /// A permit for one stream that does not count against the connection limits, because its connection has already been counted.
+    /// Exempts one stream at a time from the connection limits, because the connection itself already counts against them.
     prepaid: Arc<Semaphore>,
 }
 

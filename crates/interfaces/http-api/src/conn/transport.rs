@@ -16,7 +16,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-/// Maximum number of bytes read ahead while no hyper connection exists.
+/// The maximum number of bytes read ahead from the client while hyper is not driving the connection.
 const READ_AHEAD_BYTES: usize = 4096;
 
 /// The first bytes of every response, which can be sent early to probe for a disconnect.
@@ -73,7 +73,7 @@ impl Transport {
         }
     }
 
-    /// Sends [`PREFIX`] as disconnect probes. Resolves only if a write fails.
+    /// Detects a disconnected client by sending the start of the response, [`PREFIX`], one byte at a time. Completes only if a write fails.
     fn poll_probes(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
@@ -90,7 +90,7 @@ impl Transport {
         }
     }
 
-    /// Returns how many of the next `length` output bytes were already sent as probes.
+    /// Returns how many of the next `length` response bytes to skip, because they were sent early to detect a disconnected client.
     fn skip(&mut self, length: usize) -> Option<usize> {
         let skipped = self.sent_ahead.min(length);
         (self.sent_ahead, self.probe) = (self.sent_ahead - skipped, None);
@@ -126,12 +126,12 @@ impl AsyncWrite for Transport {
     }
 }
 
-/// The transport, borrowed by a hyper connection.
+/// The connection's stream, on loan to hyper. It outlives the hyper connection.
 pub(super) struct Lent<'a> {
     pub(super) transport: &'a mut Transport,
     /// Whether the last output operation was a completed flush. If so, hyper holds no unwritten output.
     pub(super) flushed: &'a AtomicBool,
-    /// Set during a request that may never end. EOF then counts as a client disconnect.
+    /// Set while the response may never end, as for an event stream. EOF from the client then counts as a disconnect.
     pub(super) open_ended: &'a AtomicBool,
 }
 

@@ -170,7 +170,7 @@ async fn namespace_defaults(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<Namespac
     let QueryResult::Namespaces(rows) = found else { return Err(super::common::unexpected()) };
     let given = rows.first().and_then(|row| NamespaceDefaults::of(row).ok()).unwrap_or_default();
     let (home, mut live) = (tenancy.node_scope(), NamespaceDefaults::default());
-    // Look up a link by ID in the namespace that has it, where the caller has `acl:read`. Look up a link by name in the default namespace.
+    // Resolve a link by ID in the requested namespace, where the caller has `acl:read`. Resolve a link by name in the default namespace.
     let scope = |id: &Str| if id.is_empty() { home.clone() } else { tenancy.clone() };
     for AclLink { id, name } in given.policies {
         let query = AclQuery::Policy { tenancy: scope(&id), id, name };
@@ -228,7 +228,7 @@ fn missing(query: &Query) -> Reply {
     Reply::new(StatusCode::NOT_FOUND, Content::Text, text)
 }
 
-/// The first row, encoded; empty if there is none.
+/// Encodes the first of `rows`. Returns no bytes if there are no rows.
 fn first<T>(
     read: &Read,
     rows: &[Arc<T>],

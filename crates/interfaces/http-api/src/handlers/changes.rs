@@ -10,7 +10,8 @@ use types::{
     query::{Query, QueryResponse, QueryResult},
 };
 
-/// Query parameters that `/v1/changes` rejects. With them, an instance's result could change although the instance itself did not.
+/// The query parameters that `/v1/changes` rejects. They would let an instance's row in the response change without a change to the
+/// instance.
 const UNSUPPORTED: [&str; 5] = ["near", "merge-central-config", "sameness-group", "sg", "cached"];
 
 pub(crate) fn entries(ctx: &Ctx<'_>) -> Result<Read, HttpError> {

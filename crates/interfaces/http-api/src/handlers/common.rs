@@ -100,7 +100,7 @@ pub(super) async fn ask(
     Ok(ctx.server.query.query(query, options.clone()).await?)
 }
 
-/// Runs a non-blocking query that only servers with storage format 5 or later support.
+/// Runs a query without blocking. The query needs storage format 5, so an older server's rejection becomes a 400 response.
 pub(super) async fn read_once(
     ctx: &Ctx<'_>,
     query: Query,

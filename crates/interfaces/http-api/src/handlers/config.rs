@@ -58,7 +58,7 @@ pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     Ok(Read::plain(query, options))
 }
 
-/// Refuses `ns=*` for a single entry, except for intentions.
+/// Rejects `ns=*` in a request for a single config entry, unless its kind is `service-intentions`.
 fn check_wildcard(ctx: &Ctx<'_>, kind: EntryKind) -> Result<(), HttpError> {
     if ctx.all_namespaces() && kind != EntryKind::ServiceIntentions {
         return Err(HttpError::bad_request(
@@ -98,7 +98,7 @@ async fn set(ctx: &Ctx<'_>, mut entry: ConfigEntry, cas: Option<u64>) -> Result<
     write(ctx, Command::ConfigEntrySet { entry: Box::new(entry), cas }).await
 }
 
-/// Writes an entry from a client that dropped Praetor's fields, restoring them from the stored entry.
+/// Writes a config entry from a client that does not know the Praetor-only fields. Those fields are carried over from the stored entry.
 async fn set_with_stored_fields(
     ctx: &Ctx<'_>,
     written: &ConfigEntry,
@@ -109,7 +109,8 @@ async fn set_with_stored_fields(
     let options = plain_options(ctx, ctx.datacenter());
     for _ in 0..ATTEMPTS_MAX {
         let QueryResult::ConfigEntry(Some(stored)) = ask(ctx, query.clone(), &options).await?.result else {
-            // No stored entry has the Praetor-only fields. Reject the write, or an entry copied to a new name would silently lose them.
+            // Reject the write, because there is no stored entry to take the Praetor-only fields from. Otherwise an entry copied to a new
+            // name would silently lose them.
             return Err(HttpError::bad_request(format!(
                 "The entry lacks the fields that its Meta key {FIELDS_KEY:?} names, and no stored entry has them; \
                  remove the key to write it without them"

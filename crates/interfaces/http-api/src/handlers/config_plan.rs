@@ -56,7 +56,7 @@ pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let permit = acquire_permit().await?;
         let mut proposals = request::decode(&body, &ctx.tenancy())?;
-        // Check read access first, because an entry hidden by ACLs would be mistaken for a missing entry.
+        // Require read access to each proposed entry. Otherwise a stored entry that ACLs hide would be mistaken for a missing one.
         if let Some(caller) = &ctx.caller {
             for entry in proposals.iter().map(|proposal| &proposal.entry) {
                 let query = Query::ConfigEntry {
@@ -92,7 +92,8 @@ async fn acquire_permit() -> Result<SemaphorePermit<'static>, HttpError> {
     RUNNING.acquire().await.map_err(|error| HttpError::internal(error.to_string()))
 }
 
-/// Runs the computation on a blocking thread. The thread holds the permit, because it keeps running if the client disconnects.
+/// Runs the computation on a blocking thread. That thread holds the concurrency permit, because it keeps running even if the client
+/// disconnects.
 async fn compute<T: Serialize>(
     permit: SemaphorePermit<'static>,
     work: impl FnOnce() -> Result<T, HttpError> + Send + 'static,

@@ -12,7 +12,7 @@ pub(crate) fn report<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         let FormatReport { servers, requirements } =
             ctx.agent().formats(ctx.datacenter().as_deref(), ctx.token()).await?;
         let required = requirements.first().map_or(FIRST, |highest| highest.format);
-        // A server that did not respond may have written a newer format, which makes the result unknown.
+        // The highest written storage format is unknown if any server did not respond, because that server may have written a newer one.
         let written = servers.iter().try_fold(required, |highest, server| Some(highest.max(server.written?)));
         let server = |s: &ServerFormat| json!({ "Name": s.name, "Supported": s.supported, "Written": s.written, "Error": s.error });
         let objects = |r: &Requirement| json!({ "Format": r.format, "Kind": r.kind, "Count": r.count, "Names": r.names });

@@ -92,9 +92,9 @@ fn deletion(tenancy: &Tenancy, destination: &Str, cas: Option<u64>) -> Command {
     Command::ConfigEntryDelete { tenancy: tenancy.clone(), kind, name: destination.clone(), cas }
 }
 
-/// Checks the caller's write permission when a request turns out to change nothing.
+/// Checks that the caller may write the destination's intentions, for a request that changes nothing.
 ///
-/// Only the primary datacenter knows which policies apply, so this sends it a delete with a check-and-set index that never matches.
+/// Only the primary datacenter can authorize the write. This sends it a delete whose check-and-set index never matches.
 async fn require_write(ctx: &Ctx<'_>, tenancy: &Tenancy, destination: &Str) -> Result<(), HttpError> {
     ctx.server.submit.submit(None, &ctx.token(), deletion(tenancy, destination, Some(0))).await?;
     Ok(())
@@ -259,8 +259,8 @@ pub(crate) fn exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         let entry = match entry_of(ctx, ctx.datacenter(), &pair.tenancy, &pair.destination).await {
             Ok(entry) => entry,
             Err(refused) if refused.status == StatusCode::FORBIDDEN => {
-                // The token cannot read the destination, but it may see the intention through its source. If it sees none, return the
-                // denial, not a 404.
+                // The token cannot read the destination, but read access to the source also reveals an intention. If none is visible that
+                // way, return the denial rather than a 404.
                 let all = all_entries(ctx, ctx.datacenter(), &pair.tenancy).await.map_err(generic_denial)?;
                 let own = |entry: &Arc<ConfigEntry>| {
                     entry.tenancy == pair.tenancy && entry.name.eq_ignore_ascii_case(&pair.destination)

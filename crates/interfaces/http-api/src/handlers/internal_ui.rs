@@ -406,8 +406,8 @@ pub(crate) fn mesh<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// Lists only the services, without calls. No config entries are read, so a change to one does not wake a blocking query, and one that ACLs
-/// hide does not mark the result as filtered.
+/// Lists the services without the calls between them. It reads no config entries, so they cannot wake a blocking query or mark the result
+/// as filtered by ACLs.
 async fn services_only(ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
     let options = QueryOptions { filter: None, ..query_options(ctx, Family::Other)? };
     let (rows, meta) = instances(ctx, &options).await?;

@@ -45,7 +45,7 @@ pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
         else {
             return Err(unexpected());
         };
-        // Apply the request on top of the stored retention limits. Resetting an omitted limit to its default could discard key versions.
+        // Keep the stored value of any retention limit that the request omits. Resetting it to the default could discard key versions.
         let stored = rows.iter().find(|row| row.prefix == prefix).map(|row| row.retention);
         let retention = api::request::history_retention(&body, stored.unwrap_or_default())
             .map_err(|e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
@@ -128,7 +128,7 @@ fn optional_index(ctx: &Ctx<'_>, name: &str) -> Result<Option<u64>, HttpError> {
     ctx.params.has(name).then(|| index(ctx, name)).transpose()
 }
 
-/// Returns the rows, and a function that wraps a body in a reply with this read's metadata headers.
+/// Runs a KV history query. Returns the rows, and a function that builds a reply with the query's metadata headers.
 async fn read(
     ctx: &Ctx<'_>,
     query: HistoryQuery,

@@ -63,7 +63,7 @@ pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(read(ctx, None))
 }
 
-/// Reads one peering or all. A blocking query waits on the stored records only; stream status is read afterwards.
+/// Reads one peering or all of them. A blocking query wakes only when a stored peering changes, not when the status of its stream does.
 async fn read(ctx: &Ctx<'_>, name: Option<&str>) -> Result<Reply, HttpError> {
     // Never read stale: the stream status comes from the leader, and stale peering records might not match it.
     let options = QueryOptions {

@@ -79,8 +79,8 @@ async fn count(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, QueryMet
     match ctx.server.query.query(Query::Usage, options.clone()).await {
         Ok(QueryResponse { meta, result: QueryResult::Usage(usage) }) => Ok((*usage, meta)),
         Ok(_) => Err(unexpected()),
-        // Servers older than storage format 3 do not support the usage query, so count on this agent instead. To check the caller's
-        // permission, run the autopilot query, which needs the same one.
+        // Servers older than storage format 3 do not support the usage query, so this agent counts instead. First run the autopilot query
+        // as an ACL check, because it needs the same permission.
         Err(RequestError::Malformed(_)) => {
             ctx.server
                 .query

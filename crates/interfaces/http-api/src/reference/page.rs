@@ -119,7 +119,8 @@ impl Page<'_> {
         anchors
     }
 
-    /// Renders this page's entry in the index. It repeats the page's anchors, so that links to those anchors in the index resolve.
+    /// Renders the list item that links to this page from the index page. The item repeats this page's anchors, so that links to them on
+    /// the index page still resolve.
     fn index_entry(&self) -> String {
         let ids: Vec<_> = self.anchors().iter().map(|id| format!("<a id=\"{id}\"></a>")).collect();
         let paths: BTreeSet<_> =

@@ -133,13 +133,13 @@ pub(super) struct Area {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Common {
-    /// The file stems of the areas, which also name their pages.
+    /// The names of the API areas. Each is the stem of a YAML source file and of its reference page.
     pub(super) areas: Vec<String>,
     pub(super) about: String,
     pub(super) introduction: String,
     pub(super) parameters: Ordered<Typed>,
     pub(super) headers: Ordered<Typed>,
-    /// Names that stand for several parameters or headers.
+    /// Named groups of parameters or headers. An operation can list a group's name instead of its members.
     pub(super) groups: Ordered<Vec<String>>,
     pub(super) errors: Ordered<String>,
     pub(super) objects: Ordered<Object>,

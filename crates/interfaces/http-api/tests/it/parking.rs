@@ -33,8 +33,8 @@ async fn a_connection_parks_repeatedly_and_each_request_is_accounted_once() {
     let mut c = s.connect().await;
     for index in 5..8 {
         *s.agent.accounted.lock() = Some(Vec::new());
-        // Put unescaped quotes in the query string.
-        // The server escapes them for hyper, which works only if it still finds the request's start after parking.
+        // Put unescaped quotes in the query string. The server must escape them for hyper, even on a connection that was parked by a
+        // blocking query.
         c.send("GET", &format!("/v1/kv/a?index={index}&x=\"y\""), &[("X-Consul-Token", "t")], b"").await;
         waiting(&s, 1).await;
         s.state.index.send_replace(index + 1);

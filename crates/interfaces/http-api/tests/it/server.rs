@@ -370,7 +370,7 @@ async fn blocked_reads_wake_and_share_their_answer() {
         let r = c.answer(false).await;
         assert_eq!((r.status, r.header("x-consul-index")), (200, Some("6")));
     }
-    // A cached response is tied to a state version, so a newer version runs the query again.
+    // A repeated request is served from the response cache until the state changes.
     let asked = s.state.asked.lock().len();
     let one = s.ask("GET", "/v1/health/service/web", "").await;
     assert_eq!(s.ask("GET", "/v1/health/service/web", "").await.body, one.body);
@@ -609,7 +609,7 @@ async fn the_authority_is_configured_and_leaves_are_handed_out() {
     assert_eq!(authorize(server).await, "ClientCertURI not a valid Service identifier");
 }
 
-/// The mock applies every write, but none of the read-backs returns the object.
+/// The mock server applies every write, but does not return the object when the handler reads it back.
 #[tokio::test]
 async fn an_applied_write_succeeds_although_its_object_cannot_be_read_back() {
     let s = Running::start(HttpConfig { acl_enabled: true, ..HttpConfig::default() }).await;

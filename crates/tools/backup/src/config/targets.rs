@@ -88,7 +88,7 @@ pub(super) fn resolve(
     }
     for (block, values) in &all.destinations {
         let Some(mut target) = target(block, values, env, warnings)? else { continue };
-        // Buckets with the same name at different endpoints are different destinations.
+        // Add the endpoint to the label if another destination has the same bucket name at a different endpoint.
         if let Location::Bucket(bucket) = &target.location
             && let Some(same) = targets.iter().find(|other| other.label == target.label)
             && matches!(&same.location, Location::Bucket(other) if other.endpoint != bucket.endpoint)
@@ -171,8 +171,8 @@ fn s3(
             endpoint(&format!("s3.{region}.{domain}")).map_err(ConfigError::RegionEndpoint)?
         }
     };
-    // Use virtual-hosted addressing where it works, as the AWS SDKs do. It fails for an IP endpoint, and for a bucket name that the
-    // endpoint's wildcard certificate cannot cover.
+    // Prefer virtual-hosted addressing, as the AWS SDKs do. Use path style for an IP endpoint, or for a bucket name that the endpoint's
+    // wildcard certificate cannot cover.
     let is_label = name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
     let host = url.domain().filter(|_| is_label && !values.is_true("aws-s3-force-path-style"));
     let host = host.map(|domain| format!("{name}.{domain}"));

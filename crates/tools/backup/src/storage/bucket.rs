@@ -19,7 +19,8 @@ use object_store::{
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// The part size of a multipart upload. Each destination buffers one part. The largest archive must fit in S3's limit of 10,000 parts.
+/// The part size of a multipart upload. Each destination buffers one part in memory. It is large enough for the largest archive to fit in
+/// S3's limit of 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
 /// The timeout for sending one part of a multipart upload, and for a stalled response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);

@@ -287,7 +287,7 @@ impl Seen {
                 _ => continue,
             });
         }
-        // The stable sort keeps output in order, because keys arrive sorted and chunk numbers are zero-padded.
+        // Use a stable sort, so that each node's output chunks stay in order. The keys arrive sorted, and chunk numbers are zero-padded.
         out.sort_by_key(|(rank, _)| *rank);
         out.into_iter().map(|(_, found)| found).collect()
     }

@@ -260,8 +260,8 @@ fn create(session: &mut Context<'_, '_>) -> Outcome {
             session.io.say(format!("Created: {}", summary(&one)));
             continue;
         }
-        // Try the legacy intention API first, because only it assigns an ID.
-        // If it refuses, as it does for L7 intentions, write the intention by name.
+        // Try the legacy intention API first, because only that API assigns an ID. If it rejects the intention, as it does for L7
+        // permissions, use the name-based API.
         let created = client.post(ALL, client.scoped(Params::new()), one.to_string());
         let refused = |e: &ClientError| e.rejection() == Some(Rejection::LegacyIntentionApi);
         match created {

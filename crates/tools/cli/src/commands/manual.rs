@@ -98,7 +98,7 @@ fn index(out: &mut String, group: &str) {
     }
 }
 
-/// Writes what follows the heading of an entry, including the sections of its subcommands.
+/// Writes the reference text for a command or command group, without its heading. Subcommands get nested sections.
 fn section(out: &mut String, entry: &Entry) {
     if let Entry::Command(command) = entry {
         let usage = format!("praetor {} {}", command.path, command.usage);

@@ -87,7 +87,7 @@ fn a_snapshot_of_consul_1_7_is_restored_whole() {
     assert_eq!(sources, [("web", "allow", 36), ("*", "deny", 36)]);
 }
 
-/// The conversion must set each table's Raft index, or the server's next snapshot would omit that table.
+/// The conversion must set each table's Raft index. Otherwise the server would omit that table from its next snapshot.
 #[test]
 fn the_restored_state_survives_a_snapshot() {
     let (store, _) = rich();

@@ -93,8 +93,8 @@ pub(super) fn convert<'a>(
     }
 }
 
-/// Returns the gateways whose namespace selector matches `namespace`. If a gateway has no selector, or the labels that it needs are
-/// unknown, the gateway matches only its own namespace.
+/// Returns the gateways whose namespace selector matches `namespace`. A gateway matches only its own namespace if it has no selector, or if
+/// the selector needs labels that are not in the input.
 fn selecting(cx: &Context<'_>, gateways: &[Gateway<'_>], namespace: &str) -> Vec<usize> {
     let object = cx.cluster.namespaces.get(namespace);
     let mut labels = object.map(|object| object.root().at("metadata.labels").labels()).unwrap_or_default();

@@ -5,8 +5,9 @@ use types::entry::{HeaderMatch, QueryMatch, RouteHttpMatch};
 
 const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
 
-/// Reads the HTTP or gRPC match conditions common to routes and gateway routes. The caller must read `port` and `hostname` itself, and must
-/// drop the route if any part of `field` remains unconverted.
+/// Reads the HTTP or gRPC match conditions common to routes and gateway routes.
+///
+/// The caller must read `port` and `hostname` itself. It must drop the route if any part of `field` is then still unconverted.
 pub(super) fn read(field: &Field<'_>, grpc: bool) -> RouteHttpMatch {
     let header = field.get(if grpc { "metadata" } else { "headers" }).items().iter().map(header).collect();
     let mut out = RouteHttpMatch { header, ..Default::default() };

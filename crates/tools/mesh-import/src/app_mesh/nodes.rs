@@ -33,7 +33,7 @@ pub(super) struct Node<'a> {
 
 pub(super) struct Nodes<'a> {
     pub directory: Directory<'a>,
-    /// In the same order as `Directory::objects`.
+    /// The virtual nodes, in the same order as `Directory::objects`.
     pub all: Vec<Node<'a>>,
     /// Indexes of the virtual nodes that belong to each service.
     pub by_service: BTreeMap<Name, Vec<usize>>,
@@ -42,15 +42,14 @@ pub(super) struct Nodes<'a> {
 /// A node's service discovery key. Nodes with the same key belong to the same service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Discovery<'a> {
-    /// A Kubernetes Service. This variant sorts first, so that such a service wins name conflicts and keeps the name that its pods register
-    /// under.
+    /// A Kubernetes Service. This variant sorts first, so that it wins a name conflict and keeps the name under which its pods register.
     Kubernetes(Name),
     Host {
         name: Name,
         host: String,
         mesh: &'a str,
     },
-    /// A client-only node, without service discovery.
+    /// A virtual node that only makes calls, and has no service discovery settings.
     None(Name, usize),
 }
 
@@ -109,7 +108,8 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
             Discovery::Host { name, host, .. } => (name, host.as_str()),
         };
         let service = names.unique(wanted, fallback);
-        // Use subsets if any virtual node could not be evaluated from its template, because that node may belong to this service too.
+        // Always use subsets if some virtual node could not be evaluated from its CloudFormation template. That node might belong to this
+        // service too.
         let has_subsets = !cx.objects(UNRESOLVED, "VirtualNode").is_empty()
             || members.iter().any(|(_, attributes)| *attributes != members[0].1);
         let mut subset_names = ServiceNames::default();
@@ -155,8 +155,8 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
     Nodes { directory, all: all.into_values().collect(), by_service }
 }
 
-/// Returns the services of the virtual nodes that could not be evaluated from their template and may require client certificates. Skips a
-/// node whose service is unknown.
+/// Returns the services of unresolved virtual nodes: those that could not be evaluated from their CloudFormation template and may require
+/// client certificates. Skips a node whose service is unknown.
 pub(super) fn unresolved<'a>(cx: &Context<'a>) -> Vec<(Name, &'a Object)> {
     let service = |object: &'a Object| match discovery(cx, 0, object).0 {
         Discovery::Kubernetes(name) | Discovery::Host { name, .. } => Some((name, object)),
@@ -215,7 +215,7 @@ fn listener<'a>(cx: &mut Context<'a>, node: &mut Node<'a>, listener: &Field<'a>)
         );
         limits.max_concurrent_requests = limits.max_concurrent_requests.or(limit("maxRequests"));
         if let Some(pending) = limit("maxPendingRequests") {
-            // Also set the caller's connection limit, because requests are queued as pending only after that limit is reached.
+            // Set `max_connections` too, because the proxy queues requests as pending only after it reaches the connection limit.
             (limits.max_pending_requests, limits.max_connections) = (Some(pending), connections);
         }
     }

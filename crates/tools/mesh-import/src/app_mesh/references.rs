@@ -12,7 +12,7 @@ use types::names::fold;
 /// The objects of one kind. References resolve to indexes into `objects`.
 pub(super) struct Directory<'a> {
     pub objects: Vec<&'a Object>,
-    /// The kind as spelled in field names, such as `virtualNode`.
+    /// The object kind as App Mesh spells it in field names, such as `virtualNode`.
     key: String,
     by_id: BTreeMap<Name, usize>,
     /// Keyed by mesh and AWS name. The mesh is empty for a Kubernetes object.

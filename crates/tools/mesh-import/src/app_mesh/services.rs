@@ -37,7 +37,7 @@ pub(super) struct Service<'a> {
 
 pub(super) struct Services<'a> {
     pub directory: Directory<'a>,
-    /// In the same order as `Directory::objects`.
+    /// The virtual services, in the same order as `Directory::objects`.
     pub all: Vec<Service<'a>>,
 }
 
@@ -52,8 +52,8 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, nodes: &Nodes<'a>, names: &mut S
     let mut all = read(cx, &directory, nodes);
     name(cx, &mut all, nodes, names);
     all.iter_mut().for_each(|service| settle_protocol(cx, service, nodes));
-    // Find the services that are the target of some route.
-    // Such a service must not get a splitter or redirect, which would also divert that route's traffic.
+    // Find the services that some route targets. They must not get a splitter or redirect, because it would also divert that route's
+    // traffic.
     let mut shared = HashSet::new();
     for service in &all {
         for route in &service.routes {
@@ -135,8 +135,8 @@ fn read<'a>(cx: &Context<'a>, directory: &Directory<'a>, nodes: &Nodes<'a>) -> V
     all
 }
 
-/// Names the virtual services. A virtual service takes the name of a node's service if it routes to that service or has the same Kubernetes
-/// name.
+/// Assigns a service name to each virtual service. It shares the name of a virtual node's service if it routes to that service, or if both
+/// are the same Kubernetes Service.
 fn name(cx: &Context<'_>, all: &mut [Service<'_>], nodes: &Nodes<'_>, names: &mut ServiceNames) {
     let mut wanted: Vec<_> =
         all.iter_mut().map(|s| (host_service(cx, &s.host, &s.object.namespace), s)).collect();
@@ -164,7 +164,8 @@ fn name(cx: &Context<'_>, all: &mut [Service<'_>], nodes: &Nodes<'_>, names: &mu
     }
 }
 
-/// Picks the single protocol that a discovery chain requires, from the service's own nodes or else its first target.
+/// Chooses one protocol for a virtual service, as a discovery chain requires. It comes from the service's own virtual nodes, or else from
+/// its first route target.
 fn settle_protocol(cx: &Context<'_>, service: &mut Service<'_>, nodes: &Nodes<'_>) {
     let first = || {
         service.targets().map(|node| nodes.all[node].protocol.clone()).find(|protocol| !protocol.is_empty())
@@ -191,7 +192,7 @@ fn settle_protocol(cx: &Context<'_>, service: &mut Service<'_>, nodes: &Nodes<'_
         });
         true
     });
-    // A TCP route is always last in the list. Drop it unless it is the only route.
+    // Drop a TCP route if the service also has HTTP routes. If there is one, it is the last in the list.
     if service.routes.len() > 1
         && let Some(route) = service.routes.pop_if(|route| route.is_tcp)
     {
@@ -331,8 +332,8 @@ pub(super) fn backends<'a>(
             }
             let targets: BTreeSet<&Name> =
                 service.targets().map(|target| &nodes.all[target].service).collect();
-            // Allow the caller at each target service, where intentions are enforced. A transparent proxy also needs an intention for the
-            // virtual service that it dials.
+            // Add an intention from the caller to each target service. Also add one to the virtual service itself, because a transparent
+            // proxy routes only to services that it may call.
             let in_front = !targets.is_empty() && !nodes.by_service.contains_key(&service.name);
             if !in_front && !targets.is_empty() && !targets.contains(&service.name) {
                 service.object.spec().get("provider").todo(format!(

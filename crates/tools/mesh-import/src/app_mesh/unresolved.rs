@@ -7,17 +7,18 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// The names of the routers or gateways with a route that could not be evaluated from its template. An empty name stands for all of them.
+/// The names of the routers or gateways that have a route which could not be evaluated from its CloudFormation template. An empty name
+/// matches every router or gateway.
 pub(super) struct Incomplete<'a>(BTreeSet<&'a str>);
 
 impl<'a> Incomplete<'a> {
-    /// `kind` is the kind of the route objects.
+    /// Collects the routers or gateways that own an unresolved route of `kind`.
     pub fn new(cx: &Context<'a>, kind: &str) -> Self {
         Self(cx.objects(UNRESOLVED, kind).iter().map(|route| route.scope[1].as_str()).collect())
     }
 
-    /// Returns true, and adds a note, if all routes of a router or gateway must be dropped because one of them could not be evaluated. The
-    /// remaining routes could otherwise capture that route's requests.
+    /// Whether all routes of a router or gateway must be dropped, because one of them could not be evaluated. The other routes could
+    /// otherwise capture its requests. Adds a note to the report if so.
     pub fn closes(&self, parent: &Object) -> bool {
         let closes = self.0.contains("") || self.0.contains(aws_name(parent).as_str());
         if closes {

@@ -136,7 +136,7 @@ impl Writer<'_> {
     fn client_validation(&mut self, listener: &ApiGatewayListener) -> Json {
         let name = Name::new(self.namespace(), &format!("{}.client-ca-{}", self.entry.name, listener.port));
         self.add_object("v1", "ConfigMap", &name, json!({ "data": { "ca.crt": listener.tls.client_ca } }));
-        // `AllowInsecureFallback` would also admit invalid certificates.
+        // Always require a valid client certificate. The other mode, `AllowInsecureFallback`, would also admit invalid ones.
         let mode = "AllowValidOnly";
         if listener.tls.client_certificate_optional {
             let text = "a Gateway cannot make a valid client certificate optional, so it is required";
@@ -155,8 +155,9 @@ impl Writer<'_> {
         compact(json!({ "name": object_name(&to.name), "namespace": namespace }))
     }
 
-    /// Returns a route's parent references to the listeners that pass `accepts`. If the Gateway has redirect-only listeners, a reference to
-    /// the whole gateway is expanded to one per listener, so that the route skips the redirect-only ones.
+    /// Returns a route's parent references, limited to the listeners that pass `accepts`.
+    ///
+    /// If a Gateway has listeners that only redirect, a reference to the whole Gateway becomes one reference per other listener.
     pub(super) fn parents(
         &self,
         parents: &[ResourceReference],

@@ -117,17 +117,18 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether the pair `exact /a` and `prefix /a/` can be written as one `PathPrefix`.
+    /// Whether an `exact /a` and a `prefix /a/` match can be merged into one Gateway API `PathPrefix`.
     ///
-    /// It cannot if a shorter prefix of the path was converted to a regular expression. The longest match value wins, so that expression
-    /// could outrank a `PathPrefix`. The pair must then become an expression too.
+    /// They cannot if a shorter prefix of the path became a regular expression. That expression could outrank the `PathPrefix`, because the
+    /// longest match value wins.
     fn keeps_segments(&self, rule: &HttpRule, prefix: &HttpMatch) -> bool {
         let value = prefix.path.value.as_str();
         let is_below = value.char_indices().any(|(end, _)| self.index.text_prefixes.contains(&value[..end]));
         !is_below && rule.filters.url_rewrite.as_ref().is_none_or(|rewrite| rewrite.path == "/")
     }
 
-    /// Converts match `m` and its rule's actions. If `segments` is set, `m` stands for a pair of `exact /a` and `prefix /a/`.
+    /// Converts the match `m` and the actions of its rule. If `segments` is set, an `exact /a` and a `prefix /a/` match are merged into one
+    /// `PathPrefix`.
     fn rule(&mut self, i: usize, rule: &HttpRule, m: &HttpMatch, segments: bool) -> Option<(Json, Json)> {
         let (value, filters) = (m.path.value.as_str(), &rule.filters);
         let is_prefix = !["exact", "regex"].contains(&m.path.matching.as_str());

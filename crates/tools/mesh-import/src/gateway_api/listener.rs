@@ -69,7 +69,7 @@ impl<'a> Routes<'_, '_, 'a> {
                 _ => entry.tls = self.terminate(&tls, port),
             }
         }
-        // Called only to mark `allowedRoutes` as read.
+        // Call `admits` only for its side effect: it marks `allowedRoutes` as read.
         self.admits(field, field.object);
         if !field.is_converted() {
             field.differs("the listener is left out, because one of its settings is lost");

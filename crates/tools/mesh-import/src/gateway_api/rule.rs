@@ -27,7 +27,8 @@ pub(crate) fn precedence(route: &Route<'_>) -> Specificity {
     match m.path.matching.as_str() {
         // The precedence of regular expressions is implementation-specific. Rank them after all prefixes except `/`.
         "regex" => m.path.value = ".".into(),
-        // An exact `/a` that was expanded from a `PathPrefix` ranks as a prefix, below a true exact match.
+        // A `PathPrefix` is expanded into an exact match and a prefix match. Rank that exact match as a prefix, below a match that the user
+        // wrote as exact.
         "exact" if !route.is_exact => m.path.matching = "prefix".into(),
         _ => {}
     }
@@ -47,7 +48,7 @@ fn named_values(list: &Field<'_>) -> Vec<(Str, Str, Str)> {
     list.items().iter().map(named).collect()
 }
 
-/// Reads one match. The resulting `path_prefix` means whole segments, and has no trailing slash.
+/// Converts one route match. The returned `path_prefix` matches whole path segments, and has no trailing slash.
 fn request_match(item: &Field<'_>, is_grpc: bool) -> RouteHttpMatch {
     let header = |(name, exact, regex): (Str, _, _)| HeaderMatch {
         name: name.to_ascii_lowercase().into(),

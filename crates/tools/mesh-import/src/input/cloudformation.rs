@@ -37,7 +37,7 @@ pub(super) fn is_template(document: &Node) -> bool {
         && document.peek("Resources").is_some_and(|all| matches!(all.data, Data::Map(_)))
 }
 
-/// The App Mesh resources of all templates, with notes. `given` has the values that the user supplies.
+/// Returns the App Mesh resources of all templates, and notes for the report. `given` holds the user's parameter values.
 pub(super) fn read(
     templates: &[Template<'_>],
     given: &[(String, String)],
@@ -96,9 +96,9 @@ struct Resource<'r> {
     kind: &'static str,
     id: &'r str,
     location: String,
-    /// The reason, if it is unknown whether the resource was deployed, or in which form.
+    /// Set if it is unknown whether, or in which form, the resource was deployed. Holds the reason.
     uncertainty: Option<Str>,
-    /// The name fields, by key: the resource name, the mesh name and, for a route, the router or gateway name.
+    /// The resource's name properties, as (key, value): its own name, its mesh's and, for a route, its router's or gateway's.
     names: Vec<(String, Known<Str>)>,
     /// The properties without the name fields, with keys spelled as in the AWS CLI.
     properties: Value,
@@ -186,7 +186,7 @@ impl Found<'_> {
         }
     }
 
-    /// Adds the App Mesh resources inside an unexpanded loop. Only their kinds are known.
+    /// Adds the App Mesh resources inside a template loop that could not be expanded. Only their kinds are known.
     fn unexpanded(&mut self, file: &str, id: &str, node: &Node) {
         if let Some(kind) = kind_of(node) {
             let (location, reason) = (format!("{file}:{}", node.line), Str::from("it is in a loop"));
@@ -221,8 +221,8 @@ impl Found<'_> {
         };
         let (group, body) = match outcome {
             Ok(body) => (AWS_CLI, body),
-            // Convert an unresolved Mesh with default settings.
-            // That is safe, because its only restriction, the egress filter, drops traffic by default.
+            // If a Mesh cannot be evaluated, convert it with default settings. This fails closed: its only restriction is the egress
+            // filter, which drops traffic by default.
             Err(gap) if kind == "Mesh" => {
                 replaced = vec![(gap, "it counts as a mesh that drops egress")];
                 (AWS_CLI, Value::Absent)

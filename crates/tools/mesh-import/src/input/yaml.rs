@@ -24,8 +24,9 @@ const LOOKAHEAD_ITEMS: usize = 1_000;
 /// A line number and an error message.
 pub(super) type Error = (usize, String);
 
-/// The documents of a text: JSON values back to back, as repeated AWS CLI calls print them, or YAML.
-/// `copied` counts the bytes copied for aliases. The result is incomplete if the budget is exhausted.
+/// Parses a text into documents. The text is YAML, or concatenated JSON values as repeated AWS CLI calls print them.
+///
+/// `copied` counts the bytes copied for YAML aliases. The result is incomplete if the import's budget is exhausted.
 pub(super) fn documents(text: &str, copied: &mut usize, budget: &Budget) -> Result<Vec<Node>, Error> {
     let (mut out, mut rest, mut lines_before) = (Vec::new(), text, 0);
     while !rest.is_empty() && budget.spend(Cost::memory(1, NODE_BYTES)) {

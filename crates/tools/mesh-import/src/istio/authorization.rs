@@ -55,8 +55,8 @@ fn combine<'p, 'a>(
         );
     }
     let restricted = !allows.is_empty();
-    // If a waypoint has an ALLOW policy (one with `targetRefs`), ignore the pod-level ALLOW policies. In ambient mode, a pod-level policy
-    // cannot admit a request that the waypoint denies.
+    // If a waypoint has an ALLOW policy (one with `targetRefs`), ignore the pod-level ALLOW policies. In ambient mode, they cannot admit a
+    // request that the waypoint denies.
     let is_attached = |policy: &Policy<'_>| !target_refs(&policy.object.spec()).is_empty();
     if allows.iter().any(|(policy, all_pods)| *all_pods && is_attached(policy)) {
         for (policy, _) in allows.extract_if(.., |(policy, _)| !is_attached(policy)) {
@@ -98,8 +98,8 @@ impl<'a> Converter<'_, 'a> {
         let applying = |found: Vec<&(usize, bool)>| -> Applying<'_, 'a> {
             found.into_iter().map(|(i, all_pods)| (&policies[*i], *all_pods)).collect()
         };
-        // Find the services that need their own intentions entry. An entry for the destination `*` cannot have `Permissions`, so it can
-        // cover only services whose policies test nothing but the caller's identity.
+        // Find the services that need their own `service-intentions` entry. The entry for the destination `*` cannot have `Permissions`, so
+        // it suffices only where policies test nothing but the caller's identity.
         let mut services = self.covered(issuers);
         services.extend(self.covered(&scoped).into_iter().filter(|service| {
             plaintext.contains(service)
@@ -206,7 +206,8 @@ impl<'a> Converter<'_, 'a> {
 }
 
 impl Destination<'_, '_> {
-    /// Builds a deny permission that references every JWT provider not already referenced in `permissions`.
+    /// Builds a deny permission that references every JWT provider that `permissions` do not. A proxy verifies tokens only from referenced
+    /// providers.
     fn unused_providers<'p>(
         &self,
         permissions: impl IntoIterator<Item = &'p IntentionPermission>,
@@ -225,8 +226,8 @@ impl Destination<'_, '_> {
         })
     }
 
-    /// Appends an unreachable permission that references the unused JWT providers. A proxy verifies a provider's tokens only if the
-    /// service's intentions reference that provider.
+    /// Makes the proxy verify tokens from JWT providers that no permission uses, by appending an unreachable permission that references
+    /// them. A proxy ignores providers that the service's intentions do not reference.
     fn activate_providers(&self, sources: &mut [types::entry::IntentionSource]) {
         let unused = self.unused_providers(sources.iter().flat_map(|source| &source.permissions));
         let Some((source, unused)) = sources.last_mut().zip(unused) else { return };

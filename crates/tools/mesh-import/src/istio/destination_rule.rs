@@ -73,7 +73,7 @@ fn outlier_detection(field: &Field<'_>) -> OutlierDetection {
     OutlierDetection {
         disabled: false,
         interval: span(&field.get("interval")),
-        // The deprecated `consecutiveErrors` counts only gateway errors.
+        // The deprecated `consecutiveErrors` counts only gateway errors (502, 503 and 504), so it disables ejection on other 5xx errors.
         max_failures: number("consecutive5xxErrors").or(legacy.map(|_| 0)),
         consecutive_gateway_errors: number("consecutiveGatewayErrors").or(legacy).unwrap_or_default(),
         consecutive_local_failures: if splits { local.unwrap_or(5) } else { 0 },
@@ -237,7 +237,7 @@ impl<'a> Converter<'_, 'a> {
     pub(super) fn destination_rules(&mut self) {
         let host = |object: &'a Object| object.spec().get("host").str().unwrap_or_default();
         let mut objects = self.by_age(NETWORKING, "DestinationRule");
-        // Sort rules that are visible to all callers first.
+        // Order the rules by precedence: those without a `workloadSelector` first, and among them those in the service's own namespace.
         objects.sort_by_cached_key(|object| {
             let is_home = self
                 .service(host(object), &object.namespace)
@@ -364,7 +364,8 @@ impl<'a> Converter<'_, 'a> {
             self.settle_protocol(service, "http", object);
         }
         self.write_overrides(service, &policy, object);
-        // Use Consul's existing resolver fields for the connect timeout and load balancer, and `Policy` for the rest.
+        // Put the connect timeout and load balancer in the `service-resolver` fields that Consul also has. The other settings go in
+        // `Policy`.
         let (resolver, mut rest) = (self.cx.entries.resolver(service, object), policy.clone());
         resolver.connect_timeout = std::mem::take(&mut rest.connect_timeout);
         resolver.load_balancer = rest.load_balancer.take();

@@ -231,7 +231,8 @@ impl<'a> Converter<'_, 'a> {
         if is_everywhere {
             self.cx.entries.proxy_defaults(object).envoy_extensions.push(extension);
         }
-        // Return the targets that the selector may or may not match. They do not get the Wasm module, so they must deny all requests.
+        // Return the targets that the plugin's selector might match. They do not get the Wasm module, so to fail closed they must deny all
+        // requests.
         (!possible_targets.is_empty()).then_some((object, possible_targets))
     }
 }

@@ -23,7 +23,7 @@ pub(crate) struct Listener<'a> {
     /// `None` if the listener's Gateway is not in the input.
     pub protocol: Option<Protocol>,
     pub entry: ApiGatewayListener,
-    /// Host patterns, each with the namespace whose routes may use it, or `*`.
+    /// The listener's host patterns, as (namespace, pattern). Only routes from that namespace may use the pattern, unless it is `*`.
     pub hosts: Vec<(&'a str, String)>,
     /// Whether the listener only redirects to HTTPS.
     pub redirects: bool,
@@ -216,7 +216,8 @@ impl<'a> Gateway<'a> {
             };
         }
         let is_egress = |labels: &Labels<'_>| labels.values().any(|value| value.contains("egress"));
-        // Only the Gateway API's controller sets the `gateway-name` label, so a gateway without it cannot match a selector on it.
+        // Treat a missing `gateway-name` label as a mismatch. Only the Gateway API controller sets that label, so other gateways cannot
+        // have it.
         let contradicts = |(key, value): (&&str, &&str)| {
             self.labels.get(key).map_or_else(|| key.ends_with("/gateway-name"), |own| own != value)
         };
@@ -233,7 +234,8 @@ impl<'a> Gateway<'a> {
         } else if selector.iter().all(is_known) && (self.has_pods || namespace.is_none()) {
             Coverage::All
         } else {
-            // The selector may still match: the pods may have more labels, and an Istio Gateway's pods can be in any namespace.
+            // A match cannot be ruled out. The pods may have labels that the input does not show, and an Istio Gateway can select pods in
+            // any namespace.
             Coverage::Unknown
         }
     }
@@ -302,7 +304,8 @@ impl<'a> Converter<'_, 'a> {
             for listener in &gateway.listeners {
                 let mut entry = listener.entry.clone();
                 if listener.protocol == Some(Protocol::Http) {
-                    // Istio's gateways append the client's address to `X-Forwarded-For`, and set `X-Forwarded-Proto`.
+                    // Always set `trusted_hops`, because Istio's gateways append the client's address to `X-Forwarded-For` and set
+                    // `X-Forwarded-Proto`.
                     entry.trusted_hops = gateway.trusted_hops.or(Some(self.config.trusted_hops));
                     entry.route_priorities = gateway.order.needs_priorities;
                 }

@@ -33,11 +33,11 @@ pub(crate) type Specificity = Reverse<Precedence>;
 /// A match's position in Istio's evaluation order. The smallest comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// The length of the wildcard host pattern; longer patterns come first. Exact host names do not compete with patterns, because each has
-    /// its own virtual host.
+    /// The length of the wildcard host pattern, so that longer patterns sort first. Exact host names need no rank, because each has its own
+    /// virtual host.
     pattern: Reverse<usize>,
     specificity: Specificity,
-    /// The index of the match's object, oldest first.
+    /// The position of the Istio object that defines the match, with the oldest object first.
     object: usize,
     rule: usize,
 }
@@ -64,7 +64,7 @@ pub(crate) struct Order {
     /// Whether ordering by specificity alone would misroute some request.
     pub needs_priorities: bool,
     matches: BTreeMap<(u32, String), Matches>,
-    /// Maps each port and host pattern that has routes to the index of a listener that serves it.
+    /// For each (port, wildcard host pattern) that has routes, the index of a listener that serves it.
     patterns: BTreeMap<(u32, String), usize>,
 }
 
@@ -72,15 +72,15 @@ fn precedence(route: &Route<'_>) -> Precedence {
     Precedence::of_entry(0, &http_match(&route.http))
 }
 
-/// The order in which a gateway tries the matches of one route: the most specific first, then by rule.
+/// The sort key by which an API gateway tries a route's matches: the most specific first, then by rule number.
 fn gateway_order(route: &Route<'_>) -> impl Ord + use<> {
     (Reverse(precedence(route)), route.number)
 }
 
 /// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices.
 ///
-/// Returns false for a blocking route that matches everything only because its conditions could not be converted.
-/// Such a route must keep its position.
+/// A route that rejects requests does not count if it matches everything only because its conditions could not be converted. It must keep
+/// its position.
 fn is_catch_all(route: &Route<'_>) -> bool {
     let http = &route.http;
     matches!(path_of(http), ("prefix", "/") | ("regex", ".*"))
@@ -107,7 +107,7 @@ fn preserve_order<'a>(routes: &[Route<'a>]) -> Option<Vec<Route<'a>>> {
     for (position, route) in routes.iter().enumerate() {
         let mut pending = vec![(position, route.clone())];
         while let Some((position, route)) = pending.pop() {
-            // Charge the budget for three comparisons with each earlier route.
+            // Charge the import's work budget. This route is compared with each earlier route up to three times.
             if !route.field.object.work(weight, 3 * route.weight()) {
                 return Some(Vec::new());
             }
@@ -137,7 +137,7 @@ fn preserve_order<'a>(routes: &[Route<'a>]) -> Option<Vec<Route<'a>>> {
 }
 
 impl Order {
-    /// Adapts one object's first-match routes to the gateway's ordering.
+    /// Converts one object's routes, where the first match wins, for an API gateway, where the most specific match wins.
     pub(super) fn arrange<'a>(&mut self, object: &Object, mut routes: Vec<Route<'a>>) -> Vec<Route<'a>> {
         if object.group == gateway_api::GROUP {
             routes.iter_mut().for_each(|route| route.specificity = gateway_api::precedence(route));
@@ -154,8 +154,8 @@ impl Order {
         })
     }
 
-    /// Records one host's routes from the object at `position`. Sets `needs_priorities` if the gateway, which tries the most specific match
-    /// first, would order them differently from Istio among the routes already recorded.
+    /// Records the routes that the object at `position` defines for one host. Sets `needs_priorities` if the gateway's most-specific-first
+    /// order would then differ from Istio's order.
     pub(super) fn add(
         &mut self,
         (port, listener): (u32, usize),
@@ -182,7 +182,8 @@ impl Order {
             let mut rivals =
                 shorter.chain(longer).flatten().take_while(|_| object.work(1, route.weight().pow(2)));
             let (precedence, rank) = (precedence(route), Rank::new(0, position, route));
-            // A gateway breaks ties by entry name.
+            // Priorities are needed if two overlapping matches would be ordered differently than in Istio. That includes a tie, which the
+            // gateway breaks by entry name.
             self.needs_priorities |= rivals.any(|(other, theirs, their_rank)| {
                 their_rank.object != position
                     && precedence.cmp(theirs) != their_rank.cmp(&rank)
@@ -193,7 +194,7 @@ impl Order {
         own.into_iter().for_each(|(start, found)| seen.entry(start).or_default().push(found));
     }
 
-    /// Returns the host patterns that a broader pattern on the same port covers, each with its listener.
+    /// Returns each wildcard host pattern that lies within a broader pattern on the same port, with the index of its listener.
     fn nested(&self) -> Vec<(usize, String)> {
         let is_nested = |(port, pattern): &(u32, String)| {
             let mut wider =
@@ -206,7 +207,7 @@ impl Order {
 }
 
 impl Converter<'_, '_> {
-    /// Converts match ranks to explicit rule priorities, for the routes of gateways marked `needs_priorities`.
+    /// Gives every route rule an explicit priority, on the gateways whose default match order would differ from Istio's.
     pub(super) fn write_priorities(&mut self) {
         for index in 0..self.gateways.len() {
             self.close_nested_patterns(index);

@@ -21,11 +21,11 @@ use types::{
     },
 };
 
-/// An `http-route` that still lacks its name.
+/// An `http-route` entry that has not been given a name yet.
 struct Draft {
     hostnames: Vec<Str>,
     rules: Vec<HttpRule>,
-    /// The rank of each match, by rule.
+    /// For each rule, the position of each of its matches in Istio's evaluation order.
     ranks: Vec<Vec<Rank>>,
     parents: Vec<ResourceReference>,
     gateways: BTreeSet<usize>,
@@ -34,7 +34,7 @@ struct Draft {
 /// The routes that one input object attaches to one gateway listener.
 pub(crate) struct Binding<'a> {
     gateway: usize,
-    /// The listener index. `None` means all listeners of the gateway, and is used only if they have the same hosts.
+    /// The index of the listener. `None` stands for all of the gateway's listeners, which requires that they have the same hosts.
     listener: Option<usize>,
     /// Host names and patterns.
     hosts: Vec<String>,
@@ -148,8 +148,8 @@ impl<'a> Converter<'_, 'a> {
                     gateway.order.add((listener.port(), i), host, position, &routes);
                 }
             }
-            // Group hosts by pattern length, with 0 for exact names. A longer pattern takes precedence, so different lengths cannot
-            // share rules.
+            // Group the hosts by wildcard pattern length, with 0 for exact names. Patterns of different lengths need separate rules,
+            // because a longer one takes precedence.
             let mut by_length = BTreeMap::<usize, Vec<&String>>::new();
             for host in &binding.hosts {
                 by_length.entry(if host.contains('*') { host.len() } else { 0 }).or_default().push(host);

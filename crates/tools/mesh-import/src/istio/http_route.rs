@@ -23,7 +23,7 @@ use types::{
 /// The maximum number of `withoutHeaders` entries with a value in one match. Each such entry doubles the number of routes.
 const INVERTED_HEADERS_MAX: usize = 4;
 
-/// Adapts a prefix rewrite to the match, because config entries allow a prefix rewrite only with an exact or prefix path.
+/// Adjusts a route whose prefix rewrite has no exact or prefix path match, because config entries do not allow that combination.
 fn fit_rewrite(http: &mut RouteHttpMatch, action: &mut Action) {
     if action.prefix_rewrite().is_empty() || !http.path_exact.is_empty() || !http.path_prefix.is_empty() {
         return;
@@ -43,7 +43,7 @@ type Match<'a> = (RouteHttpMatch, Audience<'a>);
 type Matches<'a> = Vec<Match<'a>>;
 type Rule<'a> = (Field<'a>, Matches<'a>, Action);
 
-/// The estimated memory of a match, including the spare capacity of its own lists and the list that holds it.
+/// The estimated memory of a match. It is doubled to allow for spare `Vec` capacity.
 fn match_bytes(http: &RouteHttpMatch, audience: &Audience<'_>) -> usize {
     2 * (size_of::<RouteHttpMatch>() + size(http) + audience.bytes())
 }
@@ -52,7 +52,8 @@ fn total_bytes(matches: &[Match<'_>]) -> usize {
     matches.iter().map(|(http, audience)| match_bytes(http, audience)).sum()
 }
 
-/// The estimated memory of a route without its match. A growing `Vec` of routes briefly needs three times its size.
+/// The estimated memory of a route, excluding its match. The struct counts three times, because a `Vec` briefly needs that much while it
+/// grows.
 fn route_bytes(action: &Action) -> usize {
     3 * size_of::<Route<'_>>() + action.bytes()
 }
@@ -76,10 +77,10 @@ fn enclosing<'m, 'a>(outer: &'m [Match<'a>], (inner, audience): &Match<'a>) -> V
     outer.iter().filter(encloses).collect()
 }
 
-/// Intersects the matches of a delegate VirtualService with the matches of its root. `outer` holds two versions of the root's matches: the
-/// first for rules that forward, the second for rules that block.
+/// Intersects the matches of a delegate VirtualService with those of its root. `outer` holds the root's matches twice: for rules that
+/// forward requests, then for rules that reject them.
 ///
-/// The pairs are counted first, so that nothing is built if the routes would exceed the budget.
+/// The pairs are counted first, so that nothing is built if the result would exceed the memory budget.
 fn join<'a>(root: &Field<'a>, outer: &[Matches<'a>; 2], rules: Vec<Rule<'a>>) -> Vec<Rule<'a>> {
     let (mut paired, mut least_bytes) = (Vec::new(), 0_usize);
     for (rule, matches, action) in rules {
@@ -178,7 +179,8 @@ impl<'a> Converter<'_, 'a> {
             root.ignored(format!("{name} has hosts or is not exported here, so it cannot be a delegate"));
             return Vec::new();
         }
-        // Caches the matches of the delegating (root) route: one variant for rules that forward, one for rules that block.
+        // Cache the converted matches of the root VirtualService's route. There are two variants, for delegate rules that forward requests
+        // and for those that reject them.
         let mut outer = [None, None];
         let (mut rules, mut held) = (Vec::new(), 0);
         for rule in delegate.spec().get("http").items() {

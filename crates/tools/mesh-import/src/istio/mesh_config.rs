@@ -14,7 +14,7 @@ pub(super) const LOCAL_DOMAIN: &str = "cluster.local";
 
 /// The factor by which a value's memory may grow when converted to JSON.
 pub(super) const JSON_FACTOR: usize = 8;
-/// The budget steps charged for parsing a ConfigMap. Its YAML aliases may expand up to the YAML library's limits.
+/// The work budget charged for parsing a ConfigMap. It allows for YAML aliases that expand up to the YAML library's limits.
 const CONFIG_MAP_STEPS: usize = 1_000_000;
 
 pub(super) struct MeshConfig {

@@ -35,7 +35,8 @@ fn mode(permissive: bool) -> Str {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Returns the services that accept plaintext. `guarded` is set if an extension or JWT requirement restricts access.
+    /// Converts the PeerAuthentications, and returns the services that accept plaintext. `guarded` means that an extension or a JWT
+    /// requirement restricts access somewhere in the mesh.
     pub(super) fn peer_authentications(&mut self, guarded: bool) -> BTreeSet<Name> {
         let mut policies = Scoped::<Policy<'a>>::new();
         for object in self.by_age(SECURITY, "PeerAuthentication") {
@@ -75,8 +76,8 @@ impl<'a> Converter<'_, 'a> {
         }
         let covered = self.covered(&policies);
         let plaintext = covered.into_iter().filter(|service| self.write_modes(service, &policies)).collect();
-        // Use mesh-wide permissive mode only if nothing restricts access,
-        // because permissive mode in `proxy-defaults` lets plaintext callers bypass intentions.
+        // Use mesh-wide permissive mode only if no policy restricts access. In `proxy-defaults`, that mode lets plaintext callers bypass
+        // intentions.
         let all = || policies.iter().flat_map(|(_, policies)| policies).map(|(policy, _)| policy);
         let is_open = !guarded
             && self.cx.objects(SECURITY, "AuthorizationPolicy").is_empty()
@@ -106,7 +107,7 @@ impl<'a> Converter<'_, 'a> {
     /// Writes the mTLS modes of a service. Returns whether it admits plaintext on any port.
     fn write_modes(&mut self, service: &Name, policies: &Scoped<Policy<'a>>) -> bool {
         let mut applying: Vec<_> = policies.of_service(service).collect();
-        // If a policy requires mTLS on only some of the service's pods, apply it to the whole service.
+        // If a policy requires mTLS on only some of the service's pods, fail closed by applying that policy to the whole service.
         let is_restricted = applying.iter().any(|(policy, whole)| !whole && policy.permissive == Some(false));
         applying.retain(|(_, whole)| *whole != is_restricted);
         let Some((first, _)) = applying.first() else { return false };
@@ -115,7 +116,7 @@ impl<'a> Converter<'_, 'a> {
         let known = self.cx.cluster.services.get(service).into_iter().flat_map(|known| &known.ports);
         match &known.map(|port| port.target).collect::<Vec<_>>()[..] {
             [Some(only)] => permissive = ports.remove(only).unwrap_or(permissive),
-            // A service-level permissive mode applies only to the default port.
+            // Mark each port as permissive explicitly, because a service-level permissive mode covers only the default port.
             several if permissive => {
                 several.iter().flatten().for_each(|port| _ = ports.entry(*port).or_insert(true));
             }

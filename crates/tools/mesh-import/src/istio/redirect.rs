@@ -15,8 +15,9 @@ fn default_port(tls: bool) -> u32 {
     if tls { 443 } else { 80 }
 }
 
-/// Sets the port that Istio derives for a redirect, unless the proxy would choose the same. By default the proxy keeps the port of the
-/// request's `Host`, or omits the port if the redirect replaces the host.
+/// Sets a redirect's port as Istio's `derivePort` would, unless the proxy's default is the same.
+///
+/// By default, the proxy keeps the port of the request's `Host`. It omits the port if the redirect replaces the host.
 pub(super) fn derive_port(route: &mut Route<'_>, arrival: Arrival) {
     let (Some(derived), Some(redirect)) =
         (route.action.derived_port.take(), &mut route.action.settings.policy.redirect)

@@ -24,9 +24,9 @@ pub(super) struct Issuer<'a> {
     /// The issuer's `jwt-provider`, written to the default namespace so that every service can use it. `None` if the issuer has no
     /// keys.
     pub provider: Option<Str>,
-    /// Whether the rule sets request headers, which a client could forge wherever the rule is not enforced.
+    /// Whether the JWT rule sets request headers. A client could forge those headers wherever the rule is not enforced.
     pub sets_headers: bool,
-    /// False if the rule applies to only some pods of the destination, or may not apply at all.
+    /// Whether the JWT rule is known to apply to every pod of the destination.
     pub covers_all_pods: bool,
 }
 
@@ -85,7 +85,8 @@ fn locations(rule: &Field<'_>) -> Vec<JwtLocation> {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Converts all RequestAuthentications. A JWT rule that sets headers and cannot be converted is added to `guards`.
+    /// Converts all RequestAuthentications. If a JWT rule sets headers but cannot be converted, its targets are added to `guards` so that
+    /// they fail closed.
     pub(super) fn request_authentications(&mut self, guards: &mut Vec<Guard<'a>>) -> Scoped<Issuer<'a>> {
         let mut issuers = Scoped::new();
         for object in self.cx.objects(SECURITY, "RequestAuthentication") {

@@ -1,4 +1,5 @@
-//! Computes the scope of a policy that restricts access. To fail closed, the scope includes every target that the input does not rule out.
+//! Determines which services and gateways a restricting policy applies to. To fail closed, it includes every one that the input does not
+//! rule out.
 
 use super::{
     Converter,
@@ -16,8 +17,8 @@ use std::{
 };
 
 impl<'a> Converter<'_, 'a> {
-    /// Records the services that routes reference but the input does not define. Must run before policies are read, because reading
-    /// policies adds guessed service names.
+    /// Records the services that routes reference but the input does not define. Call it before reading policies, which add guessed service
+    /// names.
     pub(super) fn note_unlisted_services(&mut self) {
         let external: BTreeSet<_> = self.hosts.values().filter_map(|host| host.service.as_ref()).collect();
         let named = self.services.iter().chain(&self.reached_whole);
@@ -33,7 +34,8 @@ impl<'a> Converter<'_, 'a> {
         scope
     }
 
-    /// Returns the targets outside `scope` that a policy might also select. A policy that restricts access must cover them too.
+    /// Returns the gateways and services that are not in `scope` but might match the policy's selector. To fail closed, a policy that
+    /// restricts access must cover them too.
     pub(super) fn further_targets(
         &self,
         selector: &Field<'a>,
@@ -50,8 +52,8 @@ impl<'a> Converter<'_, 'a> {
         Some(policy.namespace.as_str()).filter(|namespace| *namespace != self.config.root)
     }
 
-    /// Returns the additional gateways that a policy must cover if it restricts access. These are the gateways in a namespace that it
-    /// covers, and those whose pods are not in the input and so might match its selector.
+    /// Returns the gateways outside `scope` that a policy must also cover if it restricts access. These are the gateways in a namespace
+    /// that the policy covers, and those whose unknown pods might match its selector.
     fn further_gateways(
         &self,
         selector: &Field<'a>,
@@ -98,7 +100,8 @@ impl<'a> Converter<'_, 'a> {
         out
     }
 
-    /// Returns the services outside the policy's scope that its selector might still match, because their pods are not in the input.
+    /// Returns the services that are not in `scope` but might match the policy's selector. A match cannot be ruled out if their pods are
+    /// not in the input.
     pub(super) fn further_services(
         &self,
         selector: &Field<'a>,
@@ -122,8 +125,8 @@ impl<'a> Converter<'_, 'a> {
         names.into_iter().map(|name| (Target::Service(name), false)).collect()
     }
 
-    /// Returns the services in `unlisted` that a selector may match. If the selector has an application label, only the service with that
-    /// name qualifies.
+    /// Returns the services that `labels` may select, among those that routes reference but the input does not define. An application label
+    /// selects only the service of that name.
     fn unlisted_for(&self, namespace: Option<&str>, labels: &Labels<'_>, field: &Field<'a>) -> Vec<Name> {
         let app = app_label(labels);
         if let Some((namespace, app)) = namespace.zip(app) {

@@ -51,7 +51,7 @@ pub(crate) struct Action {
     pub backends: Vec<Backend>,
     /// The destination settings, without the service.
     pub settings: RouteDestination,
-    /// The redirect's `derivePort`, pending until the listener or service is known.
+    /// The redirect's `derivePort` setting. It is resolved to a port later, once the listener or service is known.
     pub derived_port: Option<DerivedPort>,
 }
 
@@ -81,8 +81,8 @@ impl Action {
         action
     }
 
-    /// Whether the action blocks requests from reaching the backends. Conversion may widen a blocking route's match, but never narrow
-    /// it.
+    /// Whether the action keeps requests from reaching the backends. To fail closed, conversion may widen the match of such a route, but
+    /// never narrow it.
     pub fn blocks(&self) -> bool {
         let abort = self.settings.policy.fault.as_ref().and_then(|fault| fault.abort.as_ref());
         self.backends.is_empty() || abort.is_some_and(|abort| abort.percent == Some(Decimal::HUNDRED))
@@ -107,7 +107,7 @@ impl Action {
         self.settings.policy.path_regex_rewrite = Some(rewrite);
     }
 
-    /// Moves the header changes of a sole backend to the route. On a conflict, the route's own header changes win.
+    /// If the route has a single backend, moves that backend's header modifiers to the route. The route's own modifiers win on a conflict.
     pub fn hoist_headers(&mut self) {
         let [backend] = &mut self.backends[..] else { return };
         for (own, route) in [
@@ -151,7 +151,7 @@ impl<'a> Route<'a> {
             && object.reserve(count, own + size(&self.http) + size(&self.callers) + self.action.bytes())
     }
 
-    /// The budget steps for comparing this route's match with one condition of another route.
+    /// The cost of comparing this route's match with one condition of another route, in steps of the import's work budget.
     pub fn weight(&self) -> usize {
         1 + self.http.header.len()
             + self.http.query_param.len()
@@ -295,7 +295,7 @@ pub(crate) fn intersection(a: &RouteHttpMatch, b: &RouteHttpMatch) -> Option<Rou
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Reports a port that is not the default port of the service's sidecar.
+    /// Adds a note if a route names a port of a service that has several, because converted routes always go to the default port.
     pub fn check_port(&self, service: &Name, field: &Field<'a>) {
         let ports = self.cx.cluster.services.get(service).map_or(&[][..], |service| &service.ports);
         if field.u32().is_some() && ports.len() > 1 {
@@ -303,7 +303,7 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// Defines a subset by the label `version` if no DestinationRule defines it.
+    /// Ensures that the backend's subset exists. If no DestinationRule defines it, assumes that it selects by the label `version`.
     pub(super) fn require_subset(&mut self, backend: &Backend, field: &Field<'a>) {
         let Backend { service, subset, .. } = backend;
         if subset.is_empty() {
@@ -320,7 +320,7 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// The first protocol that one of these services is known to have.
+    /// Returns the first protocol other than `tcp` that one of `services` is known to use.
     pub(super) fn http_protocol<'n>(
         &self,
         services: impl IntoIterator<Item = &'n Name>,
@@ -328,8 +328,8 @@ impl<'a> Converter<'_, 'a> {
         services.into_iter().filter_map(|service| self.protocol(service)).find(|protocol| *protocol != "tcp")
     }
 
-    /// Sets `protocol` on all of a route's backends, because a discovery chain must have one protocol. If a backend already has another,
-    /// the route is changed to return 503.
+    /// Sets `protocol` on all of a route's backends, because a discovery chain must use a single protocol. If a backend already has a
+    /// different one, the route returns 503 instead.
     pub(super) fn settle_route(&mut self, route: &mut Route<'a>, protocol: &'static str) {
         let field = &route.field;
         let mut differs = |service: &Name| self.settle_protocol(service, protocol, field.object) != protocol;

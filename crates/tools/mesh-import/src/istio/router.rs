@@ -19,7 +19,7 @@ pub(crate) enum Router<'a> {
         routes: Vec<Route<'a>>,
         /// The protocol to assume if no Kubernetes Service declares one.
         protocol: &'static str,
-        /// Whether the routes apply to every caller, so that unmatched requests get 404.
+        /// Whether the routes apply to every caller. If so, a request that matches none of them gets a 404.
         complete: bool,
     },
     Tcp(Field<'a>, Backend),
@@ -134,7 +134,8 @@ impl<'a> Converter<'_, 'a> {
                 self.cx.entries.splitter(service, origin).splits = splits(backends, service);
             }
             _ => {
-                // Prefer a synthetic service with a `service-splitter`, because splits inside a route are a Praetor-only field.
+                // Prefer to route to a generated service that has a `service-splitter`. Weights inside the route itself would need a
+                // Praetor-only field.
                 let name = Name::new(&origin.namespace, &format!("{}-split-{}", origin.name, route.number));
                 let shares = splits(backends, &name);
                 let is_usable = match self.cx.entries.get(EntryKind::ServiceSplitter, &name) {

@@ -25,7 +25,8 @@ impl Target {
     }
 }
 
-/// Items indexed by target. The flag is false if an item applies to only some of the target's pods, or may not apply at all.
+/// Policies indexed by the service, gateway or namespace that they target. The flag is true only if a policy is known to apply to all of
+/// the target's pods.
 pub(super) struct Scoped<T>(BTreeMap<Target, Vec<(T, bool)>>);
 
 impl<T: Clone> Scoped<T> {
@@ -39,22 +40,22 @@ impl<T: Clone> Scoped<T> {
         }
     }
 
-    /// The policy items attached directly to `target`, without those of wider scopes.
+    /// The policies attached directly to `target`, excluding those that it inherits from its namespace or the mesh.
     pub fn at(&self, target: &Target) -> &[(T, bool)] {
         self.0.get(target).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the namespace-wide items, followed by the mesh-wide items.
+    /// Returns the namespace-wide policies, followed by the mesh-wide policies.
     pub fn of_namespace(&self, namespace: &str) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
         self.at(&Target::Namespace(namespace.to_owned())).iter().chain(self.at(&Target::Mesh))
     }
 
-    /// The policy items that apply to `service`, from the narrowest scope to the widest.
+    /// The policies that apply to `service`, from the narrowest scope to the widest.
     pub fn of_service(&self, service: &Name) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
         self.at(&Target::Service(service.clone())).iter().chain(self.of_namespace(&service.namespace))
     }
 
-    /// Returns the policy items attached to a gateway or to the whole mesh. A namespace-wide policy is included only if
+    /// Returns the policies attached to a gateway or to the whole mesh. A namespace-wide policy is included only if
     /// [`Converter::restriction_scope`] listed the gateway among its targets.
     pub fn of_gateway(&self, index: usize) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
         self.at(&Target::Gateway(index)).iter().chain(self.at(&Target::Mesh))
@@ -83,7 +84,7 @@ pub(super) fn names_a_gateway(selector: &Labels<'_>) -> bool {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// The namespaces that a mesh-wide policy is written for.
+    /// The namespaces in which config entries are written for a mesh-wide policy.
     pub(super) fn namespaces(&self) -> BTreeSet<String> {
         if !self.cx.budget.spend(Cost::work(self.cx.namespaces.len() + self.services.len(), LOOKUP_STEPS)) {
             return BTreeSet::new();
@@ -95,8 +96,8 @@ impl<'a> Converter<'_, 'a> {
             .collect()
     }
 
-    /// Returns the known services that any item applies to. Charges the budget for visiting the items once per service, namespace and
-    /// gateway.
+    /// Returns the known services to which any policy in `items` applies. Also charges the work budget for applying those policies to each
+    /// service, namespace and gateway.
     pub(super) fn covered<T: Clone>(&self, items: &Scoped<T>) -> BTreeSet<Name> {
         let services = |(target, _): (&Target, _)| match target {
             Target::Service(service) => vec![service.clone()],
@@ -193,8 +194,8 @@ impl<'a> Converter<'_, 'a> {
         let whole = labels.len() == 1;
         let target = |namespace: &String| {
             let service = Name::new(namespace, app);
-            // A Service of this name in the input must select other pods than the policy does. Mark the match as partial, so that the
-            // policy grants no access to that Service.
+            // If the input has a Service of this name, it is known to select different pods than the policy. Mark the match as partial, so
+            // that the policy grants no access to that Service.
             let whole = whole && !cluster.services.contains_key(&service);
             (Target::Service(service), whole)
         };

@@ -61,8 +61,8 @@ impl<'a> Converter<'_, 'a> {
                 let Some(host) = field.str() else { continue };
                 if let Some(service) = self.cluster_service(host, object) {
                     let text = format!("the Service {service} has this name and takes precedence");
-                    // If the Service is in another namespace, report a difference,
-                    // because Istio may prefer a ServiceEntry in the caller's namespace.
+                    // Report a behaviour difference if the Service is in another namespace, because Istio may then prefer a ServiceEntry in
+                    // the caller's namespace.
                     if service.namespace == object.namespace {
                         field.ignored(text);
                     } else {
@@ -87,8 +87,8 @@ impl<'a> Converter<'_, 'a> {
         self.cx.host(host, &entry.namespace).filter(|name| self.cx.cluster.services.contains_key(name))
     }
 
-    /// Returns the destination name for each port.
-    /// Names of Kubernetes Services are avoided, because a Service with the same name would get the ServiceEntry's policies.
+    /// Returns a destination name for each port of a ServiceEntry. It avoids the names of Kubernetes Services, which would otherwise get
+    /// the ServiceEntry's policies.
     fn port_names(&self, object: &'a Object) -> Vec<(Name, Field<'a>)> {
         let ports = object.spec().get("ports").items();
         let name = |port: &Field<'_>| {
@@ -212,8 +212,8 @@ impl<'a> Converter<'_, 'a> {
         Some(Written { object, name, protocol, destination, has_policy })
     }
 
-    /// Returns `wanted`, with a numeric suffix if the name is taken. An intentions entry with that name does not count, because it may come
-    /// from a policy for this same destination.
+    /// Returns `wanted`, with a numeric suffix if another service has that name. A `service-intentions` entry does not make a name taken,
+    /// because it may belong to this same destination.
     fn destination_name(&self, wanted: &Name) -> Name {
         self.numbered(wanted, |name| match self.cx.entries.get(EntryKind::ServiceDefaults, name) {
             Some(EntryBody::ServiceDefaults(other)) if other.destination.is_some() => true,
@@ -225,8 +225,8 @@ impl<'a> Converter<'_, 'a> {
         })
     }
 
-    /// Adds intentions that admit callers from the namespaces that the ServiceEntry is exported to. Without them, the wildcard intentions
-    /// would apply to this destination.
+    /// Adds intentions that allow callers from the namespaces to which the ServiceEntry is exported. Otherwise the namespace's wildcard
+    /// intentions would apply to this external destination.
     fn admit_callers(&mut self, name: &Name, exported: Option<&[&str]>, object: &'a Object) {
         let has = |name: &Name| self.cx.entries.get(EntryKind::ServiceIntentions, name).is_some();
         if has(name) || (exported.is_none() && !has(&Name::new(&name.namespace, "*"))) {

@@ -32,7 +32,7 @@ impl Egress<'_> {
         self.is_mesh_restricted || self.restricted.contains(namespace)
     }
 
-    /// An upper bound on the number of patterns that [`Self::shows`] compares with a host.
+    /// An upper bound on the number of `egress.hosts` patterns that [`Self::shows`] checks for a caller in `namespace`.
     pub fn patterns(&self, namespace: &str) -> usize {
         [namespace, &self.root]
             .iter()
@@ -66,7 +66,7 @@ fn is_registry_only(sidecar: &Object) -> Option<bool> {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Reads the egress hosts of Sidecars. Each restriction is reported, because only intentions could enforce it.
+    /// Reads the egress hosts of all Sidecars. Adds a note for each egress restriction, because enforcing it would take intentions.
     pub(super) fn egress(&self) -> Egress<'a> {
         let sidecars = self.cx.objects(NETWORKING, "Sidecar");
         let mut out = Egress { root: self.config.root.clone(), ..Egress::default() };

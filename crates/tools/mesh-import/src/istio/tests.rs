@@ -151,7 +151,8 @@ fn a_gateway_keeps_the_order_of_routes() {
     ));
     assert_eq!(each(&import.json("http-route", "web")["Rules"], "/Priority"), json!([2, 1]));
     assert!(import.is_equivalent(), "{:?}", import.notes);
-    // Gateway API objects have no priorities, so the longer path would bypass the blocking rule. The HTTP listener must be omitted.
+    // Gateway API objects cannot express priorities, so the longer path would win over the rule that returns 403. The output must therefore
+    // omit the HTTP listener.
     let mut import = import;
     let objects: String = import.render(crate::Format::Crd).into_iter().map(|file| file.text).collect();
     assert!(!objects.contains("protocol: HTTP") && !import.is_equivalent(), "{objects}");

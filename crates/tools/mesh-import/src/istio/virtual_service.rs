@@ -151,7 +151,7 @@ struct VirtualService<'a> {
 }
 
 impl VirtualService<'_> {
-    /// Charges the budget for selecting the routes of one host or listener, at `steps` per condition.
+    /// Charges the import's work budget for selecting the routes of one host or listener, at `steps` per condition.
     fn visit(&self, steps: usize) -> bool {
         let audiences = self
             .http
@@ -166,7 +166,7 @@ impl VirtualService<'_> {
 impl<'a> Converter<'_, 'a> {
     pub(super) fn virtual_services(&mut self, servers: &Servers) {
         let mut objects = self.by_age(NETWORKING, "VirtualService");
-        // A VirtualService exported to the caller's namespace takes precedence over globally exported ones.
+        // Sort VirtualServices with a restricted `exportTo` first, because they take precedence over globally exported ones.
         objects.sort_by_key(|object| exported_to(object).is_none());
         let (delegates, roots): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|object| object.spec().get("hosts").items().is_empty());

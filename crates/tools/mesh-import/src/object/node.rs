@@ -10,10 +10,10 @@ pub(crate) const NODE_BYTES: usize = 48;
 pub(super) enum Mark {
     #[default]
     Unread,
-    /// A container that was visited. Its children have their own marks.
+    /// A converter has looked inside this map or list. Each child records separately whether it was read.
     Entered,
     Consumed,
-    /// The value has been reported as lost.
+    /// The value could not be converted, and the import report says so.
     Dropped,
 }
 

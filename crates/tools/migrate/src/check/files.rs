@@ -7,9 +7,9 @@ use config::{
     text::{self, Data, Node},
 };
 
-/// The host context for checking a configuration.
+/// The properties of the host on which an agent configuration is checked.
 pub struct Machine<'a> {
-    /// The host environment for the configuration resolver.
+    /// The host environment in which the configuration is loaded.
     pub env: &'a Env<'a>,
     /// The checks that an agent makes when it starts.
     pub startup: &'a dyn Fn(&RuntimeConfig) -> Result<(), String>,
@@ -59,7 +59,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
     unsupported(&config, &mut errors);
     // Add the first startup error, unless it duplicates the cipher suite error above.
     errors.extend((machine.startup)(&config).err().filter(|error| !error.contains("CBC suites")));
-    // Drop the bootstrap warnings, which every server logs, in Consul too.
+    // Drop the warnings about bootstrap mode. Consul servers log them too, so they are not a difference.
     warnings.retain(|warning| !warning.to_lowercase().starts_with("bootstrap"));
     findings.extend(errors.iter().map(|error| located(Severity::Error, error, None)));
     findings.extend(warnings.iter().map(|warning| located(Severity::Warning, warning, None)));
@@ -105,7 +105,8 @@ fn locate(keys: &[Key], severity: Severity, message: &str, file: Option<&str>) -
     let lower = message.to_lowercase();
     let words =
         lower.split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '.')).map(|w| w.trim_matches('.'));
-    // A plain word such as "server" counts as a configuration key only if the message quotes it.
+    // Find the words in the message that may be configuration keys. A word without `_` or `.`, such as "server", counts only if it is
+    // quoted.
     let mut names = words.filter(|word| {
         word.contains(['_', '.'])
             || lower.contains(&format!("'{word}'"))

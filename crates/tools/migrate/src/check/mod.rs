@@ -16,7 +16,7 @@ use serde::Serialize;
 pub enum Severity {
     /// The setting or object does not work, or could not be checked.
     Error,
-    /// The setting or object works differently.
+    /// The setting or object behaves differently in Praetor than in Consul.
     Warning,
     /// Information for planning the migration.
     Info,

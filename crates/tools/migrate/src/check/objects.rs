@@ -77,7 +77,7 @@ fn validate<'a>(
         Kind::BindingRule => {
             let rule = request::binding_rule(&bytes(object), &tenancy).map_err(message)?;
             let parent = object.needs.first().and_then(|need| listing.objects.get(need));
-            // An invalid auth method is reported separately.
+            // Validate the binding rule only if its auth method is valid. An invalid auth method is reported separately.
             let parent = parent.and_then(|parent| method(parent).ok());
             if let Some(parent) = parent.filter(|parent| Logins::check_stored(parent, &[]).is_ok()) {
                 Logins::check_stored(&parent, &[rule]).map_err(message)?;

@@ -8,9 +8,9 @@ use tokio::time::{sleep, timeout};
 
 /// The maximum number of blocking queries per group. An agent allows 200 connections per client by default.
 const WATCHES_MAX: usize = 32;
-/// The polling interval for a group with more than `WATCHES_MAX` listings.
+/// The polling interval for an object group that would need more than `WATCHES_MAX` blocking queries.
 const POLL: Duration = Duration::from_secs(5);
-/// How often a group without conflicts or errors is fully compared, to detect changes made in the destination.
+/// How often an object group without conflicts or errors is compared in full, to detect changes made in the destination.
 const RESYNC: Duration = Duration::from_secs(300);
 /// The interval between full comparisons of source and destination for a group that has conflicts.
 const CONFLICT_RESYNC: Duration = Duration::from_secs(30);
@@ -19,7 +19,7 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 /// The minimum time between two copies of a group.
 const GAP: Duration = Duration::from_millis(200);
 
-/// The result of the last copy of a group.
+/// The result of the last copy of one group of object kinds.
 #[derive(Default)]
 pub(super) struct Round {
     pub(super) watches: Vec<Watch>,
@@ -31,7 +31,7 @@ pub(super) struct Round {
     pub(super) failures: u32,
 }
 
-/// The interval between full comparisons of source and destination for a group whose last copy had no errors.
+/// The interval between full comparisons of source and destination. It applies to an object group whose last copy had no errors.
 pub(super) fn resync_interval(conflicts: bool) -> Duration {
     if conflicts { CONFLICT_RESYNC } else { RESYNC }
 }
@@ -53,7 +53,8 @@ pub(super) async fn until_due(source: &Cluster, round: Round) {
     let _timed_out = timeout(limit, any).await;
 }
 
-/// Waits for a change. Also returns on an error or a lower index, because the source may have been restarted or restored.
+/// Waits until a watched listing changes. Also returns on an error or a lower index, because the source may have been restarted or
+/// restored.
 async fn until_changed(source: &Cluster, watch: &Watch) {
     let mut params = watch.params.clone();
     params.extend([("index", watch.index.to_string()), ("wait", "60s".into())]);

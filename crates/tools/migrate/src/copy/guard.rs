@@ -15,14 +15,15 @@ fn path(source: &str) -> String {
     format!("/v1/kv/{}", key(source))
 }
 
-/// Fails if `cluster` has a marker for `source` from a state directory other than `owner`.
+/// Fails if another `-follow` copy from `source` is writing to `cluster`. That is so if the marker key there holds a state directory ID
+/// other than `owner`.
 pub(super) async fn check(cluster: &Cluster, source: &str, owner: &str, follow: bool) -> Result<(), Error> {
     let answer = cluster.get(&path(source), vec![("raw", String::new())]).await?;
     let problem = match answer.status {
         404 => return Ok(()),
         200 if answer.body == owner.as_bytes() => return Ok(()),
-        // Let a one-time copy proceed if its token, which may cover only a few keys, cannot read the marker key. A one-time copy cannot
-        // cause a replication loop.
+        // A one-time copy may proceed without reading the marker key, because it cannot cause a replication loop. Its token may cover only
+        // a few keys.
         403 if !follow => return Ok(()),
         200 => format!(
             "another `migrate copy -follow` between these clusters writes to it. Stop that first; if it no longer runs, \

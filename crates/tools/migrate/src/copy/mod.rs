@@ -48,7 +48,7 @@ pub struct Options {
     pub overwrite: bool,
     /// Also delete the selected objects that only the destination has.
     pub prune: bool,
-    /// The directory for the record of copied objects.
+    /// The directory of the state file that lists the objects copied so far.
     pub state_dir: PathBuf,
 }
 
@@ -114,7 +114,7 @@ pub async fn run(
     outcome
 }
 
-/// Returns a name for each cluster, used in the record of copied objects and in the marker key. Fails if they are the same cluster.
+/// Returns the IDs that identify the two clusters in the copy's state file and marker key. Fails if both are the same cluster.
 async fn names(
     (source, dest): (&Cluster, &Cluster),
     from: &Profile,
@@ -123,7 +123,7 @@ async fn names(
     if from.id != to.id {
         return Ok((from.id.clone(), to.id.clone()));
     }
-    // Equal IDs may also mean that one cluster was restored from the other's snapshot, so compare their servers.
+    // Two different clusters have the same ID if one was restored from the other's snapshot. Tell them apart by their servers.
     let (ours, theirs) = (source.servers().await?, dest.servers().await?);
     if !ours.is_disjoint(&theirs) {
         return Err(Error::Fatal("the source and the destination are the same cluster".into()));
@@ -186,7 +186,8 @@ impl FollowedKeys {
 impl Copier<'_> {
     async fn run(&mut self, dest_name: &str) -> Result<bool, Error> {
         if !self.options.dry_run {
-            // Check after writing our own marker key, so that if two copies start in opposite directions, at least one detects the other.
+            // Look for a copy in the opposite direction only after writing our own marker key. If two such copies start together, at least
+            // one then detects the other.
             guard::check(self.source, dest_name, &self.record.owner, self.options.follow).await?;
         }
         let mut due: BTreeMap<Group, u32> = Group::ALL
@@ -201,7 +202,8 @@ impl Copier<'_> {
                 rounds.push((group, failures, self.round(group).await?));
             }
             for (group, failures, (mut findings, mut round)) in rounds {
-                // Retry a failed `Access` group: it can delete a namespace only after the other groups have emptied that namespace.
+                // Retry the `Access` group if it failed. It deletes namespaces, which is possible only after the other groups have emptied
+                // them.
                 let failed = |findings: &Findings| findings.count(Level::Error) > 0;
                 if group == Group::Access
                     && failed(&findings)
@@ -242,8 +244,8 @@ impl Copier<'_> {
         let mut round = Round { watches, took: started.elapsed(), ..Round::default() };
         if let Some(followed) = self.followed.as_ref().filter(|_| group == Group::Kv) {
             round.age = followed.compared.elapsed();
-            // The pause before the next copy normally equals `took`.
-            // Skip it after a scheduled full comparison, because the next copy is incremental and cheap.
+            // Reset `took` after a scheduled full comparison, so that the next copy does not wait that long. The next copy is incremental,
+            // and therefore cheap.
             if is_scheduled {
                 round.took = Duration::ZERO;
             }
@@ -367,7 +369,8 @@ impl Copier<'_> {
             }
             let done = self.write(&steps, &source, &dest, &mut outcomes).await?;
             progress = !done.is_empty();
-            // After a fully successful KV copy, skip reading back the possibly large store. The servers store KV entries unmodified.
+            // Simulate the writes instead of reading the destination back, in a dry run or if all KV writes succeeded. The KV store may be
+            // large, and servers store its entries unmodified.
             if self.options.dry_run || (group == Group::Kv && done.len() == steps.len()) {
                 done.iter().for_each(|step| plan::simulate(step, &source, &mut dest));
             } else {
@@ -404,7 +407,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Executes and records steps. Returns the steps that succeeded.
+    /// Executes `steps` against the destination and records their outcomes. Returns the steps that succeeded.
     async fn write(
         &mut self,
         steps: &[Step],

@@ -1,7 +1,7 @@
 //! Plans writes by comparing the source, the destination and the record of earlier copies.
 //!
-//! A plan includes a write only if its prerequisites already exist in the destination, so planning is repeated after each round of writes.
-//! For example, a token is linked to a policy only after that policy has been read back.
+//! A write is planned only once the objects that it refers to exist in the destination. Planning is therefore repeated after each round of
+//! writes.
 
 use super::{
     Options,
@@ -77,12 +77,12 @@ pub(crate) struct Planner<'a> {
     pub(crate) written: &'a BTreeSet<Id>,
 }
 
-/// Information about other objects that is needed to plan one write.
+/// The relationships between objects that planning a single write depends on.
 #[derive(Default)]
 struct Context<'a> {
     /// Objects that differ between the clusters, or that depend on such an object.
     differing: BTreeSet<&'a Id>,
-    /// Maps an object to one of the objects that depend on it, if any.
+    /// For each object that others depend on, one of those dependents.
     needed_by: BTreeMap<&'a Id, &'a Id>,
     tokens_by_secret: BTreeMap<&'a str, (&'a Id, &'a Object)>,
 }
@@ -97,7 +97,8 @@ impl<'a> Planner<'a> {
     pub(crate) fn plan_for(&self, ids: BTreeSet<&'a Id>) -> Plan {
         let mut context = Context::default();
         for (id, object) in &self.dest.objects {
-            // Dependencies on namespaces need no tracking, because the server refuses to delete a namespace that is in use.
+            // Record which objects depend on which, to guard deletions. Skip namespaces, because the server itself refuses to delete one
+            // that is in use.
             context
                 .needed_by
                 .extend(object.needs.iter().filter(|n| n.kind != Kind::Namespace).map(|n| (n, id)));
@@ -160,7 +161,7 @@ impl<'a> Planner<'a> {
         let pending = entry.pending.take();
         match (dest, &mut entry.base) {
             (Some(dest), _) if pending.as_ref() == Some(&dest.digest) => return Entry::written(&dest.digest),
-            // The servers may normalize what we write, so record the digest of the object as read back. KV entries are exempt: servers
+            // Record the digest of the object as it was read back, because the servers may normalize a write. Skip KV entries: servers
             // never modify them, so a difference means that another client wrote the key.
             (Some(dest), Some(base)) if id.kind != Kind::Kv && self.written.contains(id) => {
                 base.1 = dest.digest.clone();
@@ -231,8 +232,8 @@ impl<'a> Planner<'a> {
         if !scope.is_default() && !self.dest.scopes.contains(&scope) {
             return Err((Level::Error, "its namespace does not exist in the destination".into()));
         }
-        // Refuse a new link to an object that differs between the clusters. Existing links are not checked: they grant nothing new, and
-        // must not block an update that removes other links.
+        // Refuse to add a link, such as from a token to a policy, if the linked object differs between the clusters. Existing links are
+        // exempt, because they grant nothing new and must not block the removal of other links.
         let is_new = |need: &&Id| !dest.is_some_and(|dest| dest.needs.contains(need));
         let link = source.needs.iter().filter(is_new).find(|need| context.differing.contains(need));
         let bound = || context.differing.iter().copied().find(|other| binds(id, source, other));
@@ -245,8 +246,8 @@ impl<'a> Planner<'a> {
         if dest.is_some() {
             return Ok(Some(Action::Update));
         }
-        // Check for another token with the same secret,
-        // which exists if both clusters were started with the same `initial_management` token.
+        // Check whether the destination has a different token with the same secret. That happens if both clusters were started with the
+        // same `initial_management` token.
         match context.tokens_by_secret.get(source.text("SecretID")).filter(|_| id.kind == Kind::Token) {
             Some((twin, object)) if GRANTS.iter().all(|key| object.body[key] == source.body[key]) => {
                 Err((Level::Skip, format!("the destination's own {twin} has the same secret and links")))
@@ -259,7 +260,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Whether the objects are equal, or differ only by defaults that the destination added to our write.
+/// Whether the objects are equal, ignoring default values that the destination added when the object was copied.
 fn is_same(id: &Id, source: &Object, dest: &Object, entry: &Entry) -> bool {
     source.digest == dest.digest
         || (matches!(id.kind.group(), Group::Config | Group::Query | Group::Catalog)
@@ -311,8 +312,10 @@ fn binds(id: &Id, rule: &Object, other: &Id) -> bool {
         && matches
 }
 
-/// Returns a step's sort key. Deletions of tokens and prepared queries come first, then writes in dependency order, then other deletions in
-/// reverse order. Queries are deleted early because a renamed query may need the old query's ID.
+/// Returns a step's sort key. The order is: deletions of tokens and prepared queries, writes in dependency order, then other deletions in
+/// reverse order.
+///
+/// Prepared queries are deleted first because a renamed query may need the old one's ID.
 fn order(Step { action, id }: &Step) -> (u8, i32) {
     let entry = |name: &str| ENTRY_ORDER.iter().take_while(|kind| !name.starts_with(**kind)).count();
     let rank = id.kind as i32 * 100 + if id.kind == Kind::Config { entry(&id.name) as i32 } else { 0 };

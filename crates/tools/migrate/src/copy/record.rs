@@ -20,7 +20,7 @@ pub(crate) struct Entry {
     /// The object's digests in the source and the destination when they were last in sync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) base: Option<(Digest, Digest)>,
-    /// The digest of a write in progress. It is recorded first, so that the write is recognized as ours after an interruption.
+    /// The digest of a write in progress. It is saved before the write is sent, so that a later run can tell that the copy made that write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pending: Option<Digest>,
     /// Whether `migrate copy` wrote the object, and may therefore update or delete it.
@@ -40,9 +40,9 @@ pub(crate) type Entries = BTreeMap<Id, Entry>;
 #[derive(Default)]
 pub(crate) struct Record {
     pub(crate) entries: Entries,
-    /// The record of copies in the opposite direction.
+    /// The objects that were copied in the opposite direction, from this copy's destination to its source.
     pub(crate) opposite: Entries,
-    /// The ID of the local state directory, which a `-follow` copy stores in its marker key in the destination.
+    /// The ID of the local state directory. A `-follow` copy writes it to its marker key in the destination, to identify itself.
     pub(crate) owner: String,
     /// The journal file; `None` in a dry run.
     journal: Option<Journal>,
@@ -124,7 +124,8 @@ fn load(path: &Path) -> io::Result<Entries> {
         read => read?,
     };
     let mut entries = Entries::new();
-    // Ignore an unterminated last line. A crash cut it short, so the write that it describes was never sent.
+    // Ignore an unterminated last line, which a crash left behind. Each line is saved before its write is sent, so that write never
+    // happened.
     for (at, line) in text.split_inclusive(|byte| *byte == b'\n').filter(|l| l.ends_with(b"\n")).enumerate() {
         let damaged = |e| io::Error::other(format!("line {} is damaged: {e}", at + 1));
         let (id, entry) = serde_json::from_slice(line).map_err(damaged)?;

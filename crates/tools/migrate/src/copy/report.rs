@@ -4,7 +4,7 @@ use super::plan::{Action, Level, Step};
 use crate::object::Group;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The result of copying one group of object kinds.
+/// The conflicts and errors from copying one group of object kinds.
 #[derive(Clone, Default)]
 pub(super) struct Findings {
     pub(super) objects: usize,

@@ -133,7 +133,7 @@ impl Writer<'_> {
                         .iter()
                         .any(|c| text(c, "CheckID").eq_ignore_ascii_case(check))
             };
-            // Do not deregister a check that has moved to another service of the node.
+            // Do not deregister a check that now belongs to another service on the same node.
             let moved = || {
                 self.source.objects.iter().any(|(other, object)| other.scope == id.scope && has_it(object))
             };
@@ -266,7 +266,7 @@ impl Writer<'_> {
     }
 }
 
-/// Whether the object is built in and always exists. Creating or deleting it only sets or clears its links.
+/// Whether the object is built in, and so always exists. A create or delete only sets or clears its policy and role links.
 fn is_builtin(id: &Id) -> bool {
     (id.kind == Kind::Token && id.name == ANONYMOUS) || (id.kind == Kind::Namespace && id.name == "default")
 }

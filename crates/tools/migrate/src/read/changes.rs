@@ -22,7 +22,7 @@ use types::txn::TXN_OPS_MAX;
 
 /// A prefix with at most this many keys is re-read in full instead of being searched for the changed keys.
 const SMALL_PREFIX_KEYS: usize = 128;
-/// The maximum number of listings or changed keys in one search. Beyond it, a full read is cheaper.
+/// The maximum number of key listings, or of changed keys, in one incremental KV scan. Beyond it, reading all keys is cheaper.
 const LISTINGS_MAX: usize = 1024;
 const CHANGES_MAX: usize = 8192;
 const LISTINGS_AT_ONCE: usize = 8;
@@ -48,7 +48,7 @@ pub(crate) struct Changes {
 }
 
 impl KnownKeys {
-    /// Builds the state from a full read of the KV group.
+    /// Records the keys and query indexes from a full read of the KV store.
     pub(crate) fn new(listing: &Listing, watches: &[Watch]) -> Self {
         let mut keys = BTreeMap::<Scope, Indexes>::new();
         for (id, object) in &listing.objects {
@@ -180,8 +180,8 @@ async fn names(cluster: &Cluster, scope: &Scope, prefix: &str) -> Result<ApiResp
     cluster.get(Path::of("/v1/kv/", prefix), names_params(scope)).await
 }
 
-/// Searches under `top` for keys written after `since` and known keys that were deleted. The result may include unchanged keys. `None`
-/// means that a full read is needed.
+/// Searches the KV prefix `top` for keys written after `since`, and for keys in `known` that were deleted. The result may include unchanged
+/// keys. Returns `None` if a full read is needed.
 async fn search(
     cluster: &Cluster,
     scope: &Scope,
@@ -233,7 +233,7 @@ async fn search(
     Ok((!reader.listing.filtered).then_some((reader.listing, single)))
 }
 
-/// The known keys under `prefix`, beginning at `from`.
+/// Iterates over the previously read keys under `prefix`, starting at `from`.
 fn under<'a>(known: &'a Indexes, prefix: &'a str, from: &str) -> impl Iterator<Item = &'a String> + use<'a> {
     let rest = known.range::<str, _>((Bound::Included(from), Bound::Unbounded));
     rest.map(|(key, _)| key).take_while(move |key| key.starts_with(prefix))
@@ -261,7 +261,7 @@ fn split(prefix: &str, names: &[String], known: &Indexes) -> Option<Split> {
             continue;
         };
         all.push(&key[..=at]);
-        // Skip the rest of the folder, so that the cost depends only on the size of the listing. `0` is the character after `/`.
+        // Skip the folder's remaining keys, so that the cost depends only on the size of the listing. In ASCII, `0` follows `/`.
         rest = under(known, prefix, &format!("{}0", &key[..at]));
     }
     let (first, last) = (*all.iter().min()?, *all.iter().max()?);

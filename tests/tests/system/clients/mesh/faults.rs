@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Starts three servers. The first is the leader, and the second configures the proxies.
+/// Starts three servers. The first is the leader, and the second is the proxies' xDS server.
 fn three(envoy: &Path) -> Result<[Mesh; 3]> {
     let one = Mesh::start(envoy.to_owned(), "", "")?;
     let join = format!("retry_join = [\"127.0.0.1:{}\"]", one.lan);
@@ -136,7 +136,7 @@ fn a_proxy_follows_the_policy_of_its_token() -> Result<()> {
     for (service, token) in [("db", ROOT), ("web", WEB)] {
         mesh.proxy(service, &["-sidecar-for", service], token)?;
     }
-    // ACL filtering hides the sidecars of db, until the policy change below makes them visible.
+    // At first, web's token cannot see the sidecars of db. The policy change below makes them visible.
     mesh.settled(2)?;
     mesh.refuses(to_db, "/", 0)?;
     mesh.put(&format!("/v1/acl/policy/{id}"), &policy("read"))?;

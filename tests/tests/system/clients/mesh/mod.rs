@@ -65,7 +65,7 @@ fn answer(stream: TcpStream, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Starts an external authorizer that allows all requests except those for a secret.
+/// Starts an external authorizer that denies requests for `/secret` and allows all others.
 fn start_authorizer() -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();

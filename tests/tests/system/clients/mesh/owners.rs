@@ -125,7 +125,7 @@ fn gateways_lead_to_services_of_other_namespaces() -> Result<()> {
         mesh.until("each gets its share", || get(api, "/both/", "www.example"), is_it)?;
     }
 
-    // A terminating gateway in another namespace represents the service.
+    // A terminating gateway can link a service from another namespace.
     mesh.config(json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [of_shop("old")] }))?;
     let address = format!("127.0.0.1:{out_port}");
     mesh.proxy(

@@ -44,7 +44,7 @@ const PROVIDER: &str = r#"
   });
 })()"#;
 
-/// Handles the script's `stop` and `start` commands for the agent, and acknowledges each.
+/// Stops or starts the agent when the browser test script prints `stop` or `start`, and acknowledges each command.
 #[allow(clippy::print_stdout, reason = "figures of the page stand in the test's output")]
 fn serve(mesh: &mut Mesh, line: &str, back: &mut ChildStdin) -> Result<()> {
     match line {

@@ -73,14 +73,14 @@ fn denials_hold_when_a_proxy_rejects_its_listener() -> Result<()> {
     let wrong = json!({ "Name": "builtin/property-override", "Arguments": { "Patches": [patch] } });
     mesh.config(json!({ "Kind": "service-defaults", "Name": "db", "EnvoyExtensions": [wrong] }))?;
     mesh.until("the refusal is told", refused(&mesh), |all| all.iter().any(|r| r["Type"] == "listener"))?;
-    // The allowed callers are unchanged, so the old listener keeps serving.
+    // Envoy rejected the new listener. The old one keeps serving, because the intentions have not changed.
     mesh.reaches(from_web, "/", "x", "db")?;
 
     mesh.config(intentions(&json!([allow("shop")])))?;
     mesh.refuses(from_web, "/", 0)?;
     mesh.reaches(from_shop, "/", "x", "db")?;
 
-    // Revert the changes. This restores the configuration that the proxy last accepted, so the agent has almost nothing to send.
+    // Revert to the configuration that the proxy last accepted. The agent then has almost nothing new to send.
     call(mesh.http, "DELETE", "/v1/config/service-defaults/db", "", "");
     mesh.config(intentions(&json!([allow("web"), allow("shop")])))?;
     mesh.reaches(from_web, "/", "x", "db")?;

@@ -27,7 +27,7 @@ fn sidecars_follow_intentions_and_chains() -> Result<()> {
     call(mesh.http, "DELETE", intention, "", "");
     mesh.reaches(to_db, "/", "x", "db")?;
 
-    // Once the protocol is HTTP, extensions run, the application learns its caller, and each request is authorized separately.
+    // Switch to HTTP. Envoy extensions then run, the application is told its caller's identity, and each request is authorized separately.
     let script = "function envoy_on_request(r) r:headers():add('x-script', 'ran') end";
     let lua = json!({ "Name": "builtin/lua", "Arguments": { "Listener": "inbound", "Script": script } });
     mesh.config(json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" }, "EnvoyExtensions": [lua] }))?;

@@ -74,7 +74,8 @@ fn rotate(over_xds: bool) -> Result<()> {
     mesh.reaches(port, "/", "x", "db")?;
     let logs = |text: &str| mesh.until(text, || mesh.log("db"), |log| log.contains(text));
 
-    // The proxy must ignore an empty token file and keep its revoked token. The agent then reports "ACL not found".
+    // Empty the token file, then revoke the token. The proxy must keep using the revoked token, for which the agent reports "ACL not
+    // found".
     fs::write(&file, "\n")?;
     let deleted = call(mesh.http, "DELETE", &format!("/v1/acl/token/{}", accessor(0)), "", ROOT);
     ensure!(deleted.status == 200, "{deleted:?}");

@@ -1,4 +1,4 @@
-//! A running server with agents of an earlier and a later format, which the test simulates on the RPC port.
+//! Tests a real server against agents that use an older or a newer encoding format. The test simulates those agents on the RPC port.
 
 use ::rpc::message::{Answer, Kind, PREFACE, Request, Response, put_frame, take_frame};
 use ::types::{
@@ -60,7 +60,8 @@ fn replicate(server: &Node, unknown: Unknown) -> Result<Answer> {
     submit(server, Command::ReplicateConfigEntries { set: vec![entry(unknown)], delete: Vec::new() })
 }
 
-/// Reads the entry. Returns the response's format, the entry's unknown fields, and whether it is marked as restricted.
+/// Reads the `service-defaults` entry `web`. Returns the response's format, the entry's unknown fields, and whether it is marked as
+/// restricted.
 fn read(server: &Node, format: Option<u8>) -> Result<(u8, Unknown, bool)> {
     let web = Query::ConfigEntry {
         tenancy: Tenancy::default(),
@@ -165,8 +166,8 @@ fn an_older_agent_deletes_the_last_export_resource() -> Result<()> {
     for consumers in [json!([]), json!([{ "peer": "west" }])] {
         let body = json!({ "data": { "services": ["db"], "consumers": consumers } });
         assert_eq!(client.call("PUT", RESOURCE, &body.to_string()).status, 200);
-        // Write the entry without its `exported-services` resource.
-        // The resource survives a current agent's write, but not an older agent's.
+        // Write back an `exported-services` entry from before the export resource was created. The resource must survive if a current agent
+        // writes the entry, but not if an older agent does.
         for (format, status) in [(Some(FORMAT), 200), (None, 404)] {
             let command = Command::ConfigEntrySet {
                 entry: Box::new(without.clone()),

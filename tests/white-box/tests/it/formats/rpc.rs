@@ -5,7 +5,7 @@ use exemplar::Book;
 
 #[test]
 fn requests_and_answers_keep_their_bytes() {
-    // These payloads come from the crate `types`, and are recorded in `types.txt`.
+    // Skip these payload types, because `types.txt` already records their encodings.
     let held = ["Command", "CommandResponse", "Query", "QueryResult", "Consistency", "CaRequest", "CaAnswer"];
     let mut book = Book::open(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/formats/rpc.txt"))
         .without(&held)

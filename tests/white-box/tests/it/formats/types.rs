@@ -21,7 +21,8 @@ impl Records for InBook<'_> {
     }
 }
 
-/// Checks an entry of each kind with every format 3 field set. Format 3 stores its new fields as JSON, so their names must not change.
+/// Checks the encoding of one config entry per kind, with every field of storage format 3 set. That format stores its new fields as JSON,
+/// so their names must not change.
 fn check_full_entries(book: &mut Book) -> anyhow::Result<()> {
     for kind in EntryKind::ALL {
         let entry =
@@ -53,7 +54,7 @@ fn commands_queries_and_answers_keep_their_bytes() -> anyhow::Result<()> {
     book.check::<UserEvent>("UserEvent");
     show_records(&mut InBook(&mut book));
     check_full_entries(&mut book)?;
-    // The values of tagged fields outside config entries.
+    // Also check the types of the tagged fields that occur outside config entries.
     book.check::<ServicePort>("ServicePort");
     book.check::<PeerMeta>("PeerMeta");
     book.finish();

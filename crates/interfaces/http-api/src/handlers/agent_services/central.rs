@@ -18,8 +18,9 @@ pub(super) struct Central {
 }
 
 impl Central {
-    /// Loads the config entries for `services`. A server reads its local state, and a client agent reads its cache. If the cache is still
-    /// empty after `first_fetch`, no defaults are merged. `watch` enables [`Self::changed`].
+    /// Loads the config entries for `services`, from local state on a server or from the cache on a client agent.
+    ///
+    /// It waits up to `first_fetch` for an empty cache to fill, then continues without defaults. `watch` enables [`Self::changed`].
     pub(super) async fn read(
         ctx: &Ctx<'_>,
         services: impl Iterator<Item = &Arc<NodeService>>,
@@ -56,7 +57,7 @@ impl Central {
     pub(super) fn fill(&self, service: Arc<NodeService>) -> Arc<NodeService> {
         match merge::displayed(&View::new(&self.entries, &service.tenancy), &service) {
             Some(mut merged) => {
-                // Clear the upstreams' centrally-configured flag, which only catalog responses set.
+                // Clear `centrally_configured` on the upstreams, because only catalog responses set it.
                 let upstreams = merged.proxy.iter_mut().flat_map(|proxy| &mut proxy.upstreams);
                 upstreams.for_each(|upstream| upstream.centrally_configured = false);
                 Arc::new(merged)

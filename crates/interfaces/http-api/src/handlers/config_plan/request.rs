@@ -32,7 +32,8 @@ pub(super) fn decode(body: &[u8], tenancy: &Tenancy) -> Result<Vec<Proposal>, Ht
             if proposals.len() == PROPOSALS_MAX {
                 return Err(refuse(format!("a plan can have at most {PROPOSALS_MAX} entries")));
             }
-            // Drop the name from a deletion of the `mesh` entry. Deletions always carry a name, but this kind has no `Name` field.
+            // Drop the name when the `mesh` entry is deleted. A deletion request always includes a name, but a `mesh` entry has no `Name`
+            // field.
             if is_deletion && value["Kind"] == EntryKind::Mesh.as_str() {
                 value["Name"] = Json::Null;
             }

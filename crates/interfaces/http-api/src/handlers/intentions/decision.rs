@@ -81,8 +81,8 @@ pub(in crate::handlers) async fn authorized(
     let mut bundles = trust_bundles(ctx, destination.0.partition()).await?;
     bundles.retain(|bundle| bundle.trust_domain.eq_ignore_ascii_case(trust_domain));
     if bundles.is_empty() {
-        // The certificate is from an unknown trust domain. As in Consul, the default policy applies if no intention matches, because the
-        // API caller is trusted to have verified the certificate.
+        // The certificate is from an unknown trust domain, so no intention can allow it. If none matches, the default policy still applies,
+        // as in Consul: the API caller is trusted to have verified the certificate.
         return Ok(match matched(ctx, "", source, destination).await? {
             Some(decision) if decision.allowed => untrusted(),
             Some(denied) => denied,

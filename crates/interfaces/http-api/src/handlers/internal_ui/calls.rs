@@ -13,8 +13,8 @@ use types::{
     record::{CheckServiceNode, ServiceKind},
 };
 
-/// Limits the work of finding calls that only a wildcard intention or the default policy implies:
-/// the most (source, destination) pairs examined.
+/// The maximum number of (source, destination) pairs examined to find the calls that only a wildcard intention or the default policy
+/// allows.
 const IMPLIED_PAIRS_MAX: usize = 2_500;
 
 /// The reason that a call is listed, ordered from strongest to weakest.
@@ -68,7 +68,8 @@ pub(super) struct Verdict {
 impl Mesh {
     /// Builds the graph of calls between services. `exposed` lists (ingress gateway, service) pairs.
     ///
-    /// Calls that only a wildcard or the default policy implies are omitted past `IMPLIED_PAIRS_MAX`, except those of the service `focus`.
+    /// If there are more than `IMPLIED_PAIRS_MAX` pairs, calls allowed only by a wildcard intention or the default policy are omitted.
+    /// Calls of the service `focus` are always kept.
     pub(super) fn new(
         tenancy: &Tenancy,
         rows: &[CheckServiceNode],
@@ -88,7 +89,7 @@ impl Mesh {
                 matches!(u.destination_type.as_str(), "" | "service")
                     && u.destination_name != ANY
                     && u.destination_peer.is_empty()
-                    // This namespace's intentions do not apply to an upstream in another namespace.
+                    // Skip upstreams in other namespaces, because this namespace's intentions do not apply to them.
                     && tenancy.named(&u.destination_partition, &u.destination_namespace) == *tenancy
             };
             for upstream in proxy.upstreams.iter().filter(named) {

@@ -84,7 +84,7 @@ impl Connections {
     fn write_neighbour(&self, out: &mut Vec<u8>, name: &Str, ends: &Ends, reason: CallReason) {
         let unknown = Summary::without_instances(name);
         let summary = self.mesh.services.get(name).unwrap_or(&unknown);
-        // Always compute a verdict, because Consul's format cannot express "unknown".
+        // Evaluate the intentions even if some may be hidden, because Consul's format cannot express an unknown result.
         let verdict = self.mesh.verdict(&ends.source, &ends.destination);
         summary.write(out, false, |o| {
             encode::string(o.dynamic("Source"), reason.as_str());

@@ -44,7 +44,7 @@ pub(super) struct Graph<'a> {
 /// An instance that callers in the mesh reach: a sidecar, a native service or a gateway.
 struct Instance<'a> {
     row: &'a CheckServiceNode,
-    /// Whether the checks of both the instance and its application pass.
+    /// Whether the health checks of both this mesh instance and the application behind it pass.
     passing: bool,
 }
 
@@ -55,8 +55,8 @@ impl Instance<'_> {
 }
 
 impl Graph<'_> {
-    /// Resolves the final destinations of each call.
-    /// With `drawn`, also returns the JSON for drawing the graph: its nodes and their annotations.
+    /// Returns the graph's edges, from each caller to its final destinations after routing. With `drawn`, also returns the nodes and
+    /// annotations as JSON.
     pub(super) fn build(&self, drawn: bool) -> (Vec<(Str, Leaf, CallReason)>, Option<Json>) {
         let index = EntryIndex::new(self.entries);
         let view = View::new(&index, self.tenancy);
@@ -80,7 +80,7 @@ impl Graph<'_> {
         let mut out = Vec::new();
         let upstreams = self.upstreams();
         for (call @ (source, destination), reason) in &self.mesh.calls {
-            // Skip a call whose upstreams are all remote, e.g. in other datacenters. The next loop adds remote upstreams.
+            // Skip a call that goes only to remote locations, such as other datacenters. The next loop adds those.
             if upstreams.get(call).is_some_and(|locations| !locations.iter().any(ServiceLocation::is_local)) {
                 continue;
             }
@@ -139,7 +139,7 @@ impl Graph<'_> {
             json!({ "Name": version, "Instances": members.len(), "Passing": passing })
         });
         let is_gateway = instances.iter().any(|instance| instance.row.service.kind.is_gateway());
-        // Derive the mTLS mode from config entries only, so that the UI never wrongly shows it as strict. The port argument is a dummy.
+        // Use only config entries to derive the mTLS mode, so that the UI never wrongly shows `strict`. Port 0 is a placeholder.
         let mode = if view.plaintext_ports(name, Some(0)).is_empty() { "strict" } else { "permissive" };
         json!({
             "Name": self.mesh.name(name).as_str(),

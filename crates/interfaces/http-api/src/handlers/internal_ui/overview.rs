@@ -25,7 +25,7 @@ pub(crate) fn overview<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         let overview = match answer.map(|answer| answer.result) {
             Ok(QueryResult::Overview(overview)) => *overview,
             Ok(_) => return Err(unexpected()),
-            // Servers older than storage format 3 do not support this query, so count on this agent.
+            // Servers older than storage format 3 do not support the overview query, so this agent computes the counts itself.
             Err(RequestError::Malformed(_)) => count_visible(ctx, &options).await?,
             Err(error) => return Err(error.into()),
         };

@@ -29,7 +29,7 @@ pub(super) struct Summary {
     pub(super) transparent: bool,
     native: bool,
     pub(super) proxied: bool,
-    /// Instance counts by worst check status: passing (`healthy`) or warning (`impaired`).
+    /// The number of instances whose worst check status is passing. `impaired` counts those whose worst status is warning.
     pub(super) healthy: u64,
     pub(super) impaired: u64,
 }

@@ -13,8 +13,8 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 const WRITE_BYTES: usize = 64 << 10;
 const STATE_BYTES_MAX: u64 = 16 << 30;
 
-/// Passes an archive's state to `send`, and returns the Consul snapshot records that could not be converted. If any record would be lost,
-/// nothing is sent unless `allow_loss` is set.
+/// Passes the state in a snapshot archive to `send`. Returns the Consul records that could not be converted. If there are any, nothing is
+/// sent unless `allow_loss` is set.
 ///
 /// # Errors
 /// The archive is corrupt, or `send` fails. In both cases the final chunk has not been sent.
@@ -103,7 +103,7 @@ impl<F: FnMut(Bytes) -> io::Result<()>> Write for Chunks<F> {
 mod tests {
     use super::*;
 
-    /// Returns the number of bytes sent before `finish`, and all chunks.
+    /// Splits `state` into chunks. Returns the number of bytes sent before `finish` was called, and all the chunks.
     fn cut(state: &[u8]) -> (usize, Vec<Bytes>) {
         let sent = std::cell::RefCell::new(Vec::new());
         let send = |chunk| {

@@ -107,8 +107,8 @@ impl Object for Policy {
         Ok((client, id, policy))
     }
 
-    /// Builds the error for a failed policy deletion. For status 500, the server's reason is printed on a separate line. That keeps the
-    /// first line the same as Consul's, which scripts match on.
+    /// Builds the error for a failed policy deletion. For status 500, the server's reason goes on a second line, because scripts expect the
+    /// first line to match Consul's.
     fn delete_failure(action: String, mut error: ClientError) -> Failure {
         let hint = match &mut error {
             ClientError::Status { status: 500, body } if !body.is_empty() => Some(std::mem::take(body)),

@@ -81,8 +81,8 @@ pub(super) fn with_stored(
     Ok(by_key.into_values().collect())
 }
 
-/// Returns the report's findings, and adds those that need cluster data: targets without instances, and references to missing objects. Uses
-/// only endpoints that exist in every release.
+/// Returns the report's findings, plus those that need cluster data: targets without instances, and references to missing objects. It calls
+/// only endpoints that every release has.
 pub(super) fn confirm(client: &Client, report: Report) -> Result<Vec<Finding>, Failure> {
     let mut findings = report.findings;
     for (target, if_empty) in report.targets {

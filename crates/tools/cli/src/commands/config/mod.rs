@@ -105,8 +105,8 @@ fn read(session: &mut Context<'_, '_>) -> Outcome {
         // The hash is internal to the servers.
         fields.remove("Hash");
     }
-    // Remove the JSON key that lists the entry's Praetor-only fields.
-    // A user can then delete such a field by editing the output and writing it back.
+    // Remove the `Meta` key that lists the entry's Praetor-only fields. With that key, a field that the user deletes from the output would
+    // be restored on the next write.
     if let Some(Value::String(names)) = take_fields_key(&mut entry)
         && session.flags.bool("consul")
     {

@@ -127,8 +127,8 @@ pub(super) fn request(
     )
 }
 
-/// Whether applying the plan may have `effect`. Errs towards true if the plan is truncated or filtered, or if it is uncertain whether a
-/// service-to-service call would be allowed.
+/// Whether applying the plan may have `effect`. Returns true when in doubt: if the plan is truncated or filtered by ACLs, or if a call's
+/// authorization cannot be determined.
 fn has_effect(plan: &Plan, effect: &str) -> bool {
     let is_changed = plan.changes.iter().any(|change| change.action != Action::None);
     let may_have_effect = |call: &Call| {

@@ -134,7 +134,7 @@ fn is_permissive(entry: &ConfigEntry) -> bool {
     }
 }
 
-/// Reports the problems of the entries that were written.
+/// Prints lint warnings for the config entries that were just written.
 fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
     for key in files.ignored_keys() {
         session.io.warn(format!("Warning: {}", files::describe(&key)));
@@ -157,7 +157,8 @@ fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
             .warn(format!("Warning: references were not checked: {}", failure.message.unwrap_or_default()));
         lint::check(&written).findings.into_iter().filter(|one| one.problem == Problem::Suspicious).collect()
     });
-    // Skip validation errors. The servers accepted the write, so such errors only mean that the token cannot read a related entry.
+    // Skip findings that say an entry is invalid. The servers accepted the write, so they can only mean that the token cannot read a
+    // related entry.
     for finding in findings.iter().filter(|finding| finding.problem != Problem::Invalid) {
         let location =
             by_label.get(&finding.entry).map(|file| file.location_of(&finding.field)).unwrap_or_default();

@@ -57,10 +57,10 @@ pub(super) fn replace_envoy(session: &mut Context<'_, '_>, client: &Client, prox
     serve(options)
 }
 
-/// Configures the built-in proxy for a registered proxy service: its configuration sources,
-/// and the metrics and readiness listeners from the Envoy bootstrap.
+/// Configures the built-in proxy for a registered proxy service. Sets its configuration sources, and the metrics and readiness listeners
+/// that Envoy's bootstrap would define.
 ///
-/// The proxy can run on the HTTP API alone, so a problem with xDS or the bootstrap is only a warning.
+/// A problem with xDS or the bootstrap is only a warning, because the proxy can run on the HTTP API alone.
 pub(super) fn configure(
     session: &mut Context<'_, '_>,
     client: &Client,
@@ -73,7 +73,7 @@ pub(super) fn configure(
         (id, node) => ProxyIdentity::OnNode { id, node: node.to_owned() },
     };
     options.http = Some(http(session, identity, None)?);
-    // Keep retrying at startup, because a gateway has no listeners until its config entry exists.
+    // Make a gateway retry at startup instead of failing, because it has no listeners until its config entry exists.
     if proxy.kind.ends_with("-gateway") {
         options.startup = Startup::Retry;
     }
@@ -94,8 +94,9 @@ pub(super) fn configure(
     Ok(())
 }
 
-/// Returns the xDS server address, or fails if it is neither set nor discoverable. Unlike `connect envoy`, it does not fall back to
-/// `localhost`, which may be a different agent than the one at the HTTP address.
+/// Returns the xDS server address, or fails if it is neither set nor discoverable.
+///
+/// Unlike `connect envoy`, this does not fall back to `localhost`, because that may be a different agent than the one at the HTTP address.
 fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xds, Failure> {
     if flag_or_env(session, "grpc-addr", "CONSUL_GRPC_ADDR").is_empty()
         && let Some(why) =

@@ -88,7 +88,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         session.io.say(columns(&rows));
         for p in &proxies {
             for r in &p.refused {
-                // The name is empty if a whole update was rejected.
+                // The resource name is empty if the proxy rejected a whole update.
                 let resource = format!("{} {}", r.r#type, r.name);
                 session.io.say(format!("{}: {}: {}", p.id, resource.trim_end(), r.reason));
             }

@@ -58,8 +58,8 @@ pub(crate) static COMMAND: Command = Command {
     run,
 };
 
-/// Returns the connection settings of the source or target cluster. Plain `CONSUL_*` variables are ignored, so that one cluster's token is
-/// never sent to the other.
+/// Returns the connection settings of the source or target cluster. The usual `CONSUL_*` variables are ignored, so that one cluster's token
+/// is never sent to the other.
 fn settings(session: &mut Context<'_, '_>, side: &str) -> Result<Settings, Failure> {
     let Context { flags, env, io, .. } = session;
     let prefix = side.to_uppercase();

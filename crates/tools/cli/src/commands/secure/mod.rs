@@ -263,8 +263,8 @@ fn write_ca_and_credentials(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
                 now: tls::now(),
             };
             let issued = agent_ca(&tls::key()?, &spec).map_err(|e| Failure::new(e.to_string()))?;
-            // Write the key before the certificate, so that no agent can trust a CA whose key is lost. If interrupted in between, the next
-            // run reports the missing certificate.
+            // Write the key before the certificate, so that an interruption cannot leave a trusted CA without its key. The next run would
+            // report the missing certificate.
             write_if_missing(&key, issued.key_pem.expose(), KEY_MODE)?;
             created = write_if_missing(&ca, &issued.cert_pem, CERT_MODE)?;
         }

@@ -3,13 +3,13 @@
 use std::{cmp::Reverse, collections::HashMap};
 use types::{Str, entry::HttpMatch};
 
-/// How an API gateway's ordering affects a match.
+/// How a route match behaves under an API gateway's most-specific-first order, compared with App Mesh's priority order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Outcome {
     Same,
     /// At an API gateway, this match would take some requests that App Mesh gave to an earlier match.
     Overtakes,
-    /// An earlier match handled all of this match's requests in App Mesh.
+    /// In App Mesh, this match was unreachable, because an earlier one captured all its requests.
     Unreachable,
 }
 

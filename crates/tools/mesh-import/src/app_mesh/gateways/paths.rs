@@ -58,7 +58,7 @@ pub(super) fn paths(m: &RouteHttpMatch, rewrite: &Field<'_>, grpc: bool) -> Vec<
 pub(super) struct Inexpressible;
 
 impl Paths {
-    /// Narrows this match to the paths that `route` matches after the rewrite.
+    /// Narrows this gateway path match to the requests whose rewritten path `route` also matches.
     pub fn within(&self, route: &RouteHttpMatch) -> Result<Option<Self>, Inexpressible> {
         use PathKind::{Exact, Prefix, Regex};
         let (kind, route_path) = path(route);

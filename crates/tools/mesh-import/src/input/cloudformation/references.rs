@@ -35,7 +35,7 @@ struct Progress {
 pub(super) struct Stacks<'a> {
     templates: &'a [Template<'a>],
     progress: Vec<RefCell<Progress>>,
-    /// The user-supplied values, each with whether a template has used it.
+    /// The parameter values that the user supplied, each with a flag that is set once a template uses it.
     given: BTreeMap<&'a str, (&'a str, Cell<bool>)>,
     /// The template index and output of each export, by export name. `None` if the name is exported more than once.
     exports: BTreeMap<Str, Option<(usize, &'a Node)>>,
@@ -69,7 +69,7 @@ impl<'a> Stacks<'a> {
                 }
             }
         }
-        // Reset the list of missing values, so that a value needed only for an export's name is not reported to the user.
+        // Discard the evaluation state, so that the user is not asked for a value that only an export's name needs.
         Self { exports, progress: progress(), ..stacks }
     }
 

@@ -32,7 +32,7 @@ pub(super) fn replace_unknown(properties: Value, replaced: &mut Replaced) -> Res
     replace(properties, "", "", Some(replaced))
 }
 
-/// Returns the replacement for a key whose value is partly unknown, and the consequence. `KEY[]` denotes a list item.
+/// Returns a safe replacement for a property whose value is partly unknown, and a description of the effect. `KEY[]` denotes a list item.
 fn replacement(key: &str) -> Option<(Value, &'static str)> {
     let validation = || Value::Map(Vec::new());
     Some(match key {
@@ -81,8 +81,10 @@ fn replace(value: Value, key: &str, field: &str, mut replaced: Option<&mut Repla
     }
 }
 
-/// Returns the properties to keep for a resource that could not be evaluated. Only a virtual node that may require client certificates
-/// keeps any: its `serviceDiscovery`, which identifies its service.
+/// Returns the properties to keep from a resource that could not be evaluated.
+///
+/// A virtual node that may require client certificates keeps its `serviceDiscovery`, which identifies its service. Other resources keep
+/// nothing.
 pub(super) fn retained_properties(kind: &str, properties: &Value) -> Value {
     let (spec, verifies) = (properties.get("spec"), |listener: &Value| {
         !matches!(listener.get("tls").get("validation"), Value::Absent)

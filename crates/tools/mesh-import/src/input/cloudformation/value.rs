@@ -63,7 +63,7 @@ impl Value {
         }
     }
 
-    /// Converts the known parts to a node.
+    /// Converts the value to a YAML node, omitting the parts that could not be evaluated.
     pub fn into_node(self) -> Option<Node> {
         let data = match self {
             Self::Absent | Self::Unknown(_) => return None,

@@ -66,7 +66,8 @@ impl<'a> Converter<'_, 'a> {
         let is_whole = |(target, whole): &(Target, bool)| {
             *whole && matches!(target, Target::Service(_) | Target::Gateway(_))
         };
-        // Check for traffic that the extension does not cover, which Envoy would let through unchecked.
+        // Check whether a target has traffic that would bypass the external authorization extension. Envoy would let that traffic through
+        // unchecked.
         let has_other_traffic = |(target, _): &(Target, bool)| match target {
             Target::Service(service) => {
                 let defaults = self.cx.entries.get(EntryKind::ServiceDefaults, service);

@@ -13,11 +13,13 @@ use crate::{
 use std::collections::BTreeMap;
 use types::entry::{ApiGatewayPolicy, IntentionPermission};
 
-/// The `Override` and the `Access` of a listener.
+/// The access control settings of an API gateway listener: its `Override` policy and its `Access` permissions.
 type Guard = (Option<ApiGatewayPolicy>, Vec<IntentionPermission>);
 
-/// Builds a listener's access settings. Unused JWT providers are referenced in an unreachable permission, because a provider verifies
-/// tokens only on listeners that reference it.
+/// Builds a gateway listener's access settings.
+///
+/// A listener verifies tokens only from the JWT providers that it references. Providers that no rule uses are therefore listed in an
+/// unreachable permission.
 fn guard(destination: &Destination<'_, '_>, decision: Decision) -> Guard {
     let (token, is_open) = (decision.required_token(), decision.allows_all());
     let mut access = decision.into_permissions();
@@ -48,8 +50,8 @@ impl<'a> Converter<'_, 'a> {
         for listener in &mut gateway.listeners {
             let (port, http) = (listener.port(), listener.entry.protocol == "http");
             let found = by_port.entry(port).or_insert_with(|| {
-                // Policies match the gateway pod's port, which depends on the chart that installed the gateway. Also consider 8080 for 80,
-                // and 8443 for 443.
+                // Match a listener on port 80 or 443 against 8080 or 8443 too. Policies refer to the gateway pod's port, which depends on
+                // the chart that installed the gateway.
                 let mapped = [(80, 8080), (443, 8443)]
                     .into_iter()
                     .filter(|_| gateway.origin.group != gateway_api::GROUP);

@@ -37,14 +37,14 @@ pub(super) struct Pattern {
     pub is_local: bool,
 }
 
-/// A class of callers for which the authorization policies are evaluated.
+/// A class of callers that the authorization policies treat alike, and that is evaluated as one.
 #[derive(Clone, Copy)]
 pub(super) enum Peer<'n> {
     Plaintext,
     Account(&'n Name),
-    /// The service accounts in this namespace that are not named in any rule.
+    /// Every service account in this namespace that no authorization rule names explicitly.
     Namespace(&'n str),
-    /// Callers in namespaces that are not named in any rule.
+    /// Every caller in a namespace that no authorization rule names explicitly.
     Other,
     /// An external client of a gateway, whose certificate may hold any identity.
     External,
@@ -78,7 +78,7 @@ fn namespace(name: &str) -> Set {
     if is_name(name) { Set::Namespace(name.into()) } else { Set::Empty }
 }
 
-/// Returns the set of principals with the prefix `TRUST_DOMAIN/ns/` followed by `start`.
+/// Returns the set of principals that start with `TRUST_DOMAIN/ns/{start}`.
 fn starting_with(start: &str) -> Set {
     match start.split_once('/') {
         None if start.is_empty() => Set::All,
@@ -184,8 +184,8 @@ pub(super) struct Directory {
     pub accounts: BTreeMap<Name, BTreeSet<Name>>,
     /// The services that run with each Kubernetes service account.
     pub services: BTreeMap<Name, BTreeSet<Name>>,
-    /// Services, such as gateways, whose service accounts are in another namespace. They need their own intention source, because
-    /// `NAMESPACE/*` would give them the wrong namespace's rules.
+    /// Services, such as gateways, whose service account is in a different namespace than the service. Each needs its own intention source,
+    /// because `NAMESPACE/*` would apply the wrong namespace's rules to it.
     pub displaced: BTreeSet<Name>,
     /// Services, indexed by the Istio principals of their service accounts.
     pub by_principal: GlobIndex,

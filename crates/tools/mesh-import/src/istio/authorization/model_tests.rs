@@ -152,7 +152,7 @@ struct Request {
     role: Option<&'static str>,
     /// The issuer, subject and tier claims of the request's JWT, if it has one.
     token: Option<[&'static str; 3]>,
-    /// The result of any condition that intentions cannot express.
+    /// The value that the model assumes for every condition that intentions cannot express.
     unknown: bool,
 }
 
@@ -335,7 +335,7 @@ fn intentions_never_allow_more_and_are_equal_unless_reported() {
                 .unwrap();
         let shown = || format!("{}\n{:#?}", json!(policies), import.notes);
         assert!(import.notes.iter().all(|note| !note.text.contains("is invalid")), "{}", shown());
-        // The `ROOT_POLICY` note can be ignored, because the model calls no service outside the input's namespaces.
+        // Ignore the `ROOT_POLICY` note. It concerns services outside the input's namespaces, which the model never calls.
         let is_exact =
             import.notes.iter().all(|note| note.level > Level::Differs || note.text == super::ROOT_POLICY);
         equivalent += usize::from(is_exact);

@@ -22,8 +22,8 @@ pub(super) struct Destination<'d, 'a> {
     pub plaintext: bool,
     /// Whether the destination is a gateway listener.
     pub at_gateway: bool,
-    /// The candidates for the port number of a destination whose pods have a single port. There are several candidates if the destination
-    /// is a gateway whose pod port is unknown.
+    /// The possible port numbers of a destination whose pods have a single port. There are several if the destination is a gateway whose
+    /// pod port is unknown.
     pub ports: Vec<u32>,
     pub issuers: Vec<&'d Issuer<'a>>,
 }
@@ -90,7 +90,7 @@ fn is_address_block(text: &str) -> bool {
     length <= if address.is_ipv4() { 32 } else { 128 }
 }
 
-/// The requests that a term's values match, ignoring negation.
+/// The requests that the values of a policy condition match, before any negation is applied.
 enum Matched {
     Constant(bool),
     Requests(Box<IntentionExclusion>),

@@ -40,7 +40,7 @@ pub(super) struct Term<'a> {
 }
 
 impl Term<'_> {
-    /// The budget steps for comparing the term's values with one caller or request.
+    /// The cost of comparing the condition's values with one caller or request, in steps of the import's work budget.
     fn weight(&self) -> usize {
         1 + self.values.iter().map(|value| 1 + value.len() / 32).sum::<usize>()
     }
@@ -70,7 +70,7 @@ pub(super) struct Policy<'a> {
     /// The policy's namespace and selector labels. Policies with equal values select the same pods.
     pub selector: (&'a str, Labels<'a>),
     pub clauses: Vec<Clause<'a>>,
-    /// Whether the policy tests more than the caller's identity.
+    /// Whether the policy has conditions on anything other than the caller's identity.
     pub has_conditions: bool,
     pub reads_requests: bool,
     pub reads_forwarded_for: bool,
@@ -127,7 +127,7 @@ struct Reader<'t> {
 }
 
 impl Reader<'_> {
-    /// Reads the terms of a field and its negated form, such as `paths` and `notPaths`.
+    /// Reads the conditions in a field and in its negated form, such as `paths` and `notPaths`.
     fn pair<'a>(&self, parent: &Field<'a>, keys: [&str; 2], attribute: &Attribute<'a>) -> Vec<Rc<Term<'a>>> {
         let term = |(key, negated): (&str, bool)| {
             let field = parent.get(key);
@@ -135,7 +135,7 @@ impl Reader<'_> {
             if !field.is_converted() || values.len() < field.items().len() || values.contains(&"") {
                 return Some(unknown(&field));
             }
-            // The budget charge also covers comparing each pattern with the trust domains.
+            // Charge the import's budget for storing the values, and for comparing each with the trust domains.
             let (object, count) = (field.object, values.len() + usize::from(!values.is_empty()));
             if !(object.reserve(count, ITEM_BYTES) && object.work(count, self.trust_domains.len())) {
                 return None;
@@ -169,7 +169,8 @@ impl Reader<'_> {
                 .iter()
                 .flat_map(|(is, not, attribute)| self.pair(&inner, [is, not], attribute))
                 .collect();
-            // Istio rejects an empty item, so it must not be treated as matching everything.
+            // Treat an empty or partly converted item as an unknown condition. An empty one must not match everything, because Istio
+            // rejects it.
             if terms.is_empty() || !item.is_converted() {
                 terms.push(unknown(item));
             }

@@ -57,8 +57,10 @@ fn are_disjoint(a: &IntentionPermission, b: &IntentionPermission) -> bool {
     !share_method || !(reaches(a, b) || reaches(b, a))
 }
 
-/// Combines allow permissions that require a JWT. Each permission excludes the requests that later permissions allow. Otherwise it would
-/// deny those requests for carrying a different JWT than it requires.
+/// Combines allow permissions that each require a JWT.
+///
+/// A permission denies a matching request that carries the wrong JWT. Each one therefore excludes the requests that later permissions
+/// allow.
 fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
     let mut merged: Vec<Found<'_, '_>> = Vec::new();
     // Charge the budget for comparing all pairs of permissions, and for copying permissions into each other's exclusions.
@@ -82,8 +84,8 @@ fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
             None => merged.push((clause, permission)),
         }
     }
-    // Sort permissions that already have exclusions to the front.
-    // Each permission is copied into the exclusions of earlier ones, and exclusions cannot nest.
+    // Put the permissions that already have exclusions first. Later permissions are copied into the exclusions of earlier ones, and
+    // exclusions cannot be nested.
     merged.sort_by_key(|(_, permission)| permission.not.is_empty());
     let step_aside = |(i, (_, own)): (usize, &Found<'_, '_>)| {
         let mut out = own.clone();
@@ -114,8 +116,8 @@ impl Decision {
         if allows.is_empty() || denies.iter().any(|(_, permission)| is_unconditional(permission)) {
             return Self(vec![unconditional("deny")]);
         }
-        // Turn each deny rule that tests a JWT into an exclusion on the allow permissions. An exclusion always treats a JWT as a match
-        // condition, whereas a deny permission does so only if the default policy is allow.
+        // Express each deny rule that tests a JWT as an exclusion on the allow permissions. A deny permission would treat the JWT as a
+        // match condition only if the default intention policy is allow.
         for (clause, permission) in &by_token {
             if !clause.rule.object.reserve(allows.len(), bytes(permission)) {
                 break;
@@ -146,7 +148,7 @@ impl Decision {
         self.0 == [unconditional("allow")]
     }
 
-    /// Returns the JWT requirement, if it applies to every request and is the only condition.
+    /// If these permissions do nothing but require a JWT on every request, returns that requirement.
     pub fn required_token(&self) -> Option<IntentionJwt> {
         let [first, last] = &self.0[..] else { return None };
         let jwt = first.jwt.clone().or_else(|| first.not.first()?.jwt.clone());
@@ -224,7 +226,7 @@ impl<'r, 'a> Clauses<'r, 'a> {
         out
     }
 
-    /// The clauses that may apply to these callers, in order.
+    /// Returns the AuthorizationPolicy clauses that may apply to the callers in `peers`, in order.
     fn of(&self, peers: &[Peer<'_>]) -> impl Iterator<Item = &Lowered<'r, 'a>> {
         let mut keys = vec![None];
         for peer in peers {
@@ -286,12 +288,12 @@ impl<'r, 'a> Rules<'r, 'a> {
         Decision::new(find(&self.denies, true), self.allows.as_ref().map(|allows| find(allows, false)))
     }
 
-    /// Charges the budget for one more caller.
+    /// Charges the import's work budget for one more caller. Returns false if the budget is exhausted.
     fn can_continue(&self) -> bool {
         self.origin.is_none_or(|origin| origin.work(4, LOOKUP_STEPS))
     }
 
-    /// Charges the budget for storing a decision as a source.
+    /// Charges the import's memory budget for the intention source that will store `decision`.
     fn keep(&self, decision: Decision) -> Decision {
         let bytes = size_of::<IntentionSource>() + ITEM_BYTES + decision.0.iter().map(bytes).sum::<usize>();
         self.origin.inspect(|origin| _ = origin.reserve(1, bytes));
@@ -303,7 +305,8 @@ impl<'r, 'a> Rules<'r, 'a> {
         self.decide(&[if with_certificates { Peer::External } else { Peer::Plaintext }], false)
     }
 
-    /// Returns the candidate sources, each with whether it must be written even if a broader source has the same decision.
+    /// Returns the possible intention sources. The flag is true if a source must be written even when a wildcard source gives the same
+    /// decision.
     fn candidates(&self, directory: &Directory) -> BTreeMap<Name, bool> {
         let (mut named, mut others) = (BTreeSet::new(), BTreeSet::new());
         let more = |_: &&Name| self.can_continue();
@@ -314,8 +317,8 @@ impl<'r, 'a> Rules<'r, 'a> {
                 clause.terms.iter().flat_map(|term| term.patterns.iter().map(move |p| (term, p)))
             {
                 by_caller = true;
-                // A wildcard pattern may match only some of the callers in a wildcard source. `affects_all` means that failing closed
-                // treats all of them as matching. The callers that do not match then need sources of their own.
+                // A pattern may match only some of the callers that a wildcard intention source covers. If `affects_all` is set, failing
+                // closed treats all those callers as matching. The ones that do not match then need their own sources.
                 let affects_all = denies != term.negated;
                 match &pattern.set {
                     Set::Empty | Set::All => {}
@@ -358,7 +361,7 @@ impl<'r, 'a> Rules<'r, 'a> {
             .collect()
     }
 
-    /// Returns the sources, most specific first. Every caller named in `also` gets a source.
+    /// Returns the destination's intention sources, most specific first. Every caller named in `also` gets its own source.
     pub fn sources(&self, directory: &Directory, also: &[IntentionSource]) -> Vec<IntentionSource> {
         let mut candidates = self.candidates(directory);
         let also = also.iter().filter(|source| source.namespace != "*");
@@ -368,7 +371,8 @@ impl<'r, 'a> Rules<'r, 'a> {
         let rest = self.decide(&[Peer::Other], false);
         let mut by_namespace = BTreeMap::new();
         for (name, is_named) in wildcards.into_iter().take_while(|_| self.can_continue()) {
-            // Intentions treat a plaintext caller as a service in the destination's namespace, so that namespace's wildcard must cover it.
+            // Intentions treat a plaintext caller as a service in the destination's namespace. The wildcard source for that namespace must
+            // therefore also handle plaintext callers.
             let plaintext = self.destination.plaintext && name.namespace == self.destination.name.namespace;
             let decision = self.decide(&[Peer::Namespace(&name.namespace)], plaintext);
             if is_named || decision != rest {

@@ -98,7 +98,7 @@ fn a_gateway_enforces_its_policy() {
         let spec = format!("selector: {{matchLabels: {{{labels}}}}}, {from_office}");
         access(import(INGRESS, "namespace: istio-system", &spec).json("api-gateway", "ingressgateway"))
     };
-    // The pods are not in the input, so they may have any label that does not contradict the Gateway's selector.
+    // The gateway's pods are not in the input. The policy therefore applies unless its selector contradicts the Gateway's.
     assert_eq!(selecting("app: edge-proxy"), json!([office, deny]));
     assert!(selecting("istio: other-gateway").is_null() && selecting("app: istio-egressgateway").is_null());
     let by_host =

@@ -16,7 +16,7 @@ pub(super) type Tokens = Vec<IntentionJwtProvider>;
 enum Match {
     Never,
     Exactly(Vec<ClaimVerification>),
-    /// Tokens with these claims match, but other tokens may match too.
+    /// JWTs that have these claims match the condition, but others may match it too.
     AtLeast(Option<ClaimVerification>),
 }
 
@@ -24,7 +24,7 @@ fn claim(path: &[&str]) -> ClaimVerification {
     ClaimVerification { path: path.iter().map(|key| (*key).into()).collect(), ..ClaimVerification::default() }
 }
 
-/// Determines which of an issuer's tokens have `value` for `attribute`.
+/// Translates the condition that a JWT's `attribute` equals `value` into claim checks for one issuer.
 fn classify(attribute: &Attribute<'_>, value: &str, issuer: &Issuer<'_>) -> Match {
     let all = |matches: bool| if matches { Match::Exactly(Vec::new()) } else { Match::Never };
     let is_pattern = value.starts_with('*') || value.ends_with('*');
@@ -54,7 +54,7 @@ fn classify(attribute: &Attribute<'_>, value: &str, issuer: &Issuer<'_>) -> Matc
     }
 }
 
-/// Whether the issuer's RequestAuthentication covers every pod that the term's policy selects.
+/// Whether the issuer's RequestAuthentication covers every pod selected by the AuthorizationPolicy that contains `term`.
 fn applies_with(issuer: &Issuer<'_>, term: &Term<'_>) -> bool {
     let (own, other) = (issuer.field.object, term.field.object);
     let [wider, narrower] = [own.spec(), other.spec()].map(|spec| spec.at("selector.matchLabels").labels());
@@ -64,8 +64,10 @@ fn applies_with(issuer: &Issuer<'_>, term: &Term<'_>) -> bool {
             && matches(&wider, &narrower))
 }
 
-/// Returns the JWT requirements that match any of a term's values. If no exact conversion exists, the result matches more tokens when
-/// `widen` is set, and fewer otherwise. `None` if it cannot be approximated either.
+/// Converts a policy condition on a JWT to the JWT requirements that match any of its values.
+///
+/// If no exact conversion exists, the result matches more tokens when `widen` is set, and fewer otherwise. Returns `None` if it cannot be
+/// approximated either.
 pub(super) fn matching(term: &Term<'_>, issuers: &[&Issuer<'_>], widen: bool) -> Option<Tokens> {
     if issuers.is_empty() {
         term.field.lost("no RequestAuthentication in the input applies to the service");

@@ -20,7 +20,8 @@ pub(in crate::istio) struct Written<'a> {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Copies destinations to the namespaces whose callers could not reach them otherwise, and reports where that is not possible.
+    /// Copies each external destination into the namespaces whose callers could not otherwise reach it. Reports those that cannot be
+    /// copied.
     pub(in crate::istio) fn export_destinations(&mut self, all: &[Written<'a>], egress: &Egress<'_>) {
         let workloads = self.cx.cluster.workloads.iter().map(|workload| workload.object.namespace.as_str());
         let with_pods = self.services.iter().map(|service| service.namespace.as_str()).chain(workloads);

@@ -22,7 +22,7 @@ impl World {
         }
     }
 
-    /// Plans once and stores the plan's record.
+    /// Plans one round of writes, and applies the plan's changes to the record of copied objects.
     fn plan(&mut self) -> Plan {
         let Self { group, source, dest, record, options } = self;
         let plan = Planner {

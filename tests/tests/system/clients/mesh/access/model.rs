@@ -1,4 +1,5 @@
-//! Random intentions and requests, and the decisions that `docs/how-to/intentions.md` prescribes. Shares no code with the product.
+//! Generates random intentions and requests, and models the decisions that `docs/how-to/intentions.md` prescribes. The model shares no code
+//! with the product.
 
 use rand::{Rng as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng as Random;

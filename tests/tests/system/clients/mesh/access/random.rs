@@ -47,8 +47,8 @@ fn run(mut mesh: Mesh, default: bool, random: &mut ChaCha8Rng) -> Result<()> {
     let rounds = std::env::var("PRAETOR_ROUNDS").map_or(Ok(ROUNDS), |rounds| rounds.parse())?;
     for round in 0..rounds {
         let [any, db, mut api] = ["*", "db", "api"].map(|name| model::entry(random, name, name == "api"));
-        // Add two intention sources named after this round, to detect when Envoy has the update. Envoy's rules list only the source whose
-        // action differs from the default policy.
+        // Add marker sources named after this round, to detect when Envoy has the update. One allows and one denies, because Envoy's rules
+        // omit a source whose action equals the default policy.
         let marker = format!("round-{round}-");
         let markers =
             ["allow", "deny"].map(|action| json!({ "Name": format!("{marker}{action}"), "Action": action }));

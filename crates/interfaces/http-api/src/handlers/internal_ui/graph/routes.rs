@@ -16,7 +16,7 @@ use types::{
     names::fold,
 };
 
-/// Where a service runs. A field is empty if it is the same as for the namespace that the graph shows.
+/// The location of a service. A field is empty if it has the same value as the namespace being graphed.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ServiceLocation {
     namespace: Str,
@@ -48,13 +48,13 @@ impl ServiceLocation {
         *self == Self::default()
     }
 
-    /// Whether the intentions of the graph's namespace apply to a service at this location.
-    /// Another datacenter has the same ones, by replication.
+    /// Whether the intentions of the graphed namespace apply to a service at this location. The datacenter does not matter, because
+    /// intentions are replicated.
     pub(crate) fn shares_intentions(&self) -> bool {
         Self { datacenter: Str::default(), ..self.clone() }.is_local()
     }
 
-    /// Encodes the location with the keys of the UI's `scope`, or as `null` if it is local.
+    /// Encodes the location as JSON for the UI, or as `null` if the service is local.
     pub(crate) fn describe(&self) -> Json {
         if self.is_external {
             return json!({ "external": "true" });
@@ -115,7 +115,8 @@ impl<'a> Routes<'a> {
         for service in names.collect::<BTreeSet<_>>() {
             let request =
                 Request { service: &service, datacenter, trust_domain: "", overrides: &Default::default() };
-            // If a chain needs entries that are hidden by ACLs or in another namespace, draw the service without routing.
+            // Show the service without routing if its discovery chain does not compile. It may need entries that are hidden by ACLs or in
+            // another namespace.
             let Ok(chain) = compile(view, &request) else { continue };
             let mut leaves = Vec::new();
             out.walk(&chain, &chain.start, &Leaf::default(), &mut leaves);
@@ -208,7 +209,7 @@ impl<'a> Routes<'a> {
             .unwrap_or_else(|| vec![Leaf::plain(service, ServiceLocation::default())])
     }
 
-    /// The destinations of calls to a route's backend. A backend outside the mesh has no routing and no intentions.
+    /// Returns the final destinations of calls to a gateway route's backend. A backend outside the mesh is its own destination.
     pub(super) fn of_backend(
         &self,
         service: &ServiceRef,

@@ -23,8 +23,8 @@ const KINDS: [(&str, &str); 4] = [
     ("ingress", "ingress-gateway"),
     ("api", "api-gateway"),
 ];
-/// Envoy's default drain options.
-/// The drain time is short, because a replaced listener's connections keep the old configuration while they drain.
+/// The drain options passed to Envoy by default. The drain time is short, because connections to a replaced listener keep its old
+/// configuration until they close.
 const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
 /// Envoy's admin address unless `-admin-bind` is set.
 pub(super) const ADMIN: &str = "localhost:19000";
@@ -313,7 +313,7 @@ pub(super) fn find(
     kind: Option<&'static str>,
 ) -> Result<Registered, Failure> {
     let flags = &session.flags;
-    // An empty flag counts as unset here.
+    // Fall back to the environment variable if the flag is unset or empty.
     let selected = |flag: &str, variable: &str| {
         flags
             .given(flag)
@@ -438,7 +438,8 @@ pub(super) fn document(
         xds,
         token: &token,
         config: Settings::of(Some(Json::Object(config))),
-        // Scripts edit the output of `-bootstrap`, so keep Consul's layout of the tracing settings there, unless `-envoy-version` is set.
+        // Keep Consul's layout of the tracing settings in the `-bootstrap` output, because scripts edit that output. `-envoy-version` opts
+        // out of this.
         traces_by_listener: !flags.bool("bootstrap") || flags.given("envoy-version").is_some(),
         deprecated_tags: !flags.bool("omit-deprecated-tags"),
         ready: ready(session, &proxy)?,
@@ -536,8 +537,8 @@ fn ready(session: &Context<'_, '_>, proxy: &Registered) -> Result<Option<SocketA
         })?;
         return Ok(Some(SocketAddr::new(ip, port)));
     }
-    // Give an ingress gateway a readiness listener by default, as the target of its health check. Otherwise the gateway would listen only
-    // on the ports in its config entry.
+    // Give an ingress gateway a readiness listener by default, so that its health check has a port to connect to. Its other ports depend on
+    // its config entry.
     let own = || proxy.address.parse().unwrap_or(std::net::Ipv4Addr::LOCALHOST.into());
     let registered = flags.bool("register") || !flags.text("address").is_empty();
     // Agents do not validate the registered port, so it may be out of range.

@@ -54,7 +54,7 @@ fn origin(client: &Client, call: &Call<'_>) -> Result<(Step, Json), Failure> {
     Ok((of_gateway(&exposed, bound.as_ref(), call), Json::Null))
 }
 
-/// Returns all findings for a call, in order along the request path.
+/// Runs the checks along a request's path from caller to destination, and returns their findings in order.
 pub(super) fn trace_request(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
     let (source, destination) = (call.source, call.destination);
     let (mut steps, upstream) = match source.peer {

@@ -64,7 +64,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let defaults = Service { partition: &partition, ..defaults };
     let (mut source, mut destination) =
         (parse_service(&written, defaults)?, parse_service(&asked, defaults)?);
-    // For a service in a peer, look up the peering in the local service's partition.
+    // If one side is in a peer, give it the local side's partition, because that is where the peering is stored.
     match (source.peer, destination.peer) {
         ("", "") => {}
         ("", _) => destination.partition = source.partition,

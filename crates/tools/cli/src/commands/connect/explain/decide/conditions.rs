@@ -16,8 +16,9 @@ pub(super) fn needs_http(permission: &Json) -> bool {
         || list(&permission["Not"]).iter().any(needs_http)
 }
 
-/// Matches a call against a permission or exclusion. Returns `None` on a mismatch. Otherwise returns the names of the unknown request
-/// attributes that the match depends on, so an empty list is a definite match.
+/// Matches a call against an intention's permission or exclusion, and returns `None` on a mismatch.
+///
+/// Otherwise, returns the flags that the user must still supply to decide the match. An empty list is a definite match.
 pub(super) fn undetermined(permission: &Json, call: &Call<'_>) -> Option<Vec<&'static str>> {
     let (given, mut out) = (call.given, Vec::new());
     let within = |item: &Json, ip: IpAddr| {

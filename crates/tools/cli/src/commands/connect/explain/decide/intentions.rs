@@ -20,8 +20,8 @@ fn first_match<'a>(intentions: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
     list(intentions).iter().find(is)
 }
 
-/// Returns a failing step if the caller's transparent proxy lacks the destination as an upstream, because no intention allows the call. The
-/// proxy then does not apply the destination's routes to other services.
+/// Returns a failing step if no intention allows the call, and the caller uses a transparent proxy. The destination is then not one of the
+/// proxy's upstreams, so its routes to other services do not apply.
 pub(crate) fn missing_upstream(intentions: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
     let is_same_tenancy = call.destination.is(Service { name: call.destination.name, ..call.source });
     let is_upstream = first_match(intentions, call)
@@ -77,8 +77,8 @@ pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, 
     Step::verdict(allowed, about, format!("{name}{reason}"))
 }
 
-/// Returns an L7 intention's decision and the reason. Assumes that the request has no headers, but has any JWT that is required. The reason
-/// also lists the permissions that could change the decision.
+/// Returns whether an L7 intention allows a request, and an explanation that also lists the permissions that could change the result. The
+/// request is assumed to have no headers, except for any required JWT.
 fn per_request(intention: &Json, default_allow: bool, request: &str, call: &Call<'_>) -> (bool, String) {
     let with_jwt = |required: bool| if required { " with a valid JWT" } else { "" };
     let permissions = list(&intention["Permissions"]);
