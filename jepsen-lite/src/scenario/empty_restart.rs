@@ -77,8 +77,8 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
         serde_json::json!({ "Node": "external", "Address": "192.0.2.1", "Service": { "Service": NAME } });
     stage.put(0, "/v1/catalog/register", &service.to_string())?;
     wait_data(stage)?;
-    // Write one more key. A server persists its commit index only with the next log entry, so it might not apply the last write after a
-    // restart.
+    // Write one more key. A server persists its commit index with the next log entry or after a pause, so it might not apply the last write
+    // after an immediate restart.
     stage.put(0, "/v1/kv/later", "1")?;
     for n in 0..SERVERS {
         stage.wait(|| stage.get(n, "/v1/kv/later?stale&raw")?.as_u64().context("not replicated"))?;

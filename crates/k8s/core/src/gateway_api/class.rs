@@ -149,8 +149,7 @@ fn report(
     let ignored = invalid
         .map(|_| Problem::new("Accepted", format!("{DETECT_MISDIRECTED} is ignored: use true or false")));
     let mut status = statuses.with_conditions(class, &[Condition::accepted(config.err(), ignored.as_ref())]);
-    // Whether to keep the existing route and policy statuses for this Gateway. True if the Gateway or its class is malformed, or if another
-    // Helm release serves the Gateway.
+    // Set `supportedFeatures` only if ListenerSets are served. Earlier Gateway API releases drop the field or give it another type.
     if snapshot.served.contains(&Kind::ListenerSet) {
         let names = features::supported(config.is_ok_and(|config| config.detects_misdirected_requests));
         status.supported_features =
