@@ -119,7 +119,7 @@ impl ExportResource {
     }
 }
 
-/// A write to the resources of a partition.
+/// A write to the exported-services resources of a partition.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ExportCommand {
     /// The partition.

@@ -27,7 +27,7 @@ use types::Str;
 
 /// The interval between full comparisons, which also retry rejected writes.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of pods planned per step, which bounds memory use.
+/// The batch size of a reconciliation, in pods. It bounds memory use.
 const PODS_PER_STEP: usize = 128;
 /// After this many consecutive reconciliations that could read the catalog but not write it, status 500 is treated as a rejected write
 /// instead of an outage.

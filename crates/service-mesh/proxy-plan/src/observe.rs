@@ -34,7 +34,7 @@ plans! {
         File(Str),
     }
 
-    /// A line of an access log, with Envoy's command operators.
+    /// An access log format, which may contain Envoy's command operators.
     pub enum LogFormat {
         /// A format string that ends with a line break.
         Text(Str),

@@ -102,7 +102,7 @@ impl Process {
         self.sockets.admin.plans.clone()
     }
 
-    /// Whether a predecessor process is serving traffic until this process is ready.
+    /// Whether this is a hot restart, in which the parent process serves traffic until this process is ready.
     pub fn has_predecessor(&self) -> bool {
         self.sockets.restart.as_ref().is_some_and(HotRestart::is_shared)
     }

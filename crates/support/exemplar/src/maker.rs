@@ -34,7 +34,7 @@ pub struct Choice {
 pub struct Made<T> {
     /// The generated example value.
     pub value: T,
-    /// The enums that defaulted to their first variant. Further steps can select their other variants.
+    /// The enums for which the generator used the first variant by default. The caller can generate more examples for the other variants.
     pub choices: Vec<Choice>,
     /// The shape of each struct in the value, as `Name: fields`.
     pub shapes: BTreeSet<String>,

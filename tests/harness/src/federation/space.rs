@@ -66,7 +66,7 @@ impl Space {
     }
 }
 
-/// A router and the namespaces attached to it, which are removed on drop.
+/// A virtual router and the network namespaces attached to it. All are removed on drop.
 #[derive(Debug)]
 pub struct Net {
     prefix: String,

@@ -3,7 +3,7 @@
 use crate::metrics::{Event, Figure};
 use std::fmt::Write;
 
-/// Maximum lines per histogram bucket for statsite, which does not support sample rates on timers.
+/// statsite does not support sample rates on timers, so a histogram bucket's line is repeated once per sample, up to this many times.
 const REPEATS_MAX: u32 = 256;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

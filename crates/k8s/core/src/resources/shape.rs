@@ -55,7 +55,7 @@ impl Shape {
         self
     }
 
-    /// Converts the shape of a config entry value to its shape in a manifest.
+    /// Maps the type of a config entry field to the field's type in the CRD schema.
     fn declared(shape: entry::Shape) -> Self {
         match shape {
             entry::Shape::Text | entry::Shape::Nanos | entry::Shape::Span => Self::Text,
