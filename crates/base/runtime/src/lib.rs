@@ -5,6 +5,7 @@
 //! wall time comes from [`WallClock`]; sockets of the server port and of gossip come from [`Net`]; tasks are spawned
 //! through [`Tasks`], which owns them until they end.
 
+mod cancel;
 mod clock;
 mod keepalive;
 mod log_throttle;
