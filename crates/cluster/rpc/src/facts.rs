@@ -136,11 +136,14 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Facts {
     /// Returns a client agent's timeout for a request to a server. It outlasts the server's own waits, for a leader or for another
-    /// datacenter, so that the server reports such a failure and is not itself marked as failed.
-    pub(crate) fn server_timeout(&self, config: &ServiceConfig) -> Duration {
+    /// datacenter, so that the server reports such a failure and is not itself marked as failed. `is_remote` is whether the request names
+    /// another datacenter.
+    pub(crate) fn server_timeout(&self, config: &ServiceConfig, is_remote: bool) -> Duration {
         let outlasting = config.hold.max(self.remote_timeout(config)) + config.hold / 8;
         match self.wait {
-            Wait::Hold => outlasting,
+            Wait::Hold if is_remote => outlasting,
+            Wait::Hold => config.hold + config.hold / 8,
+            // A write may be forwarded to the primary datacenter without naming it.
             Wait::Commit => outlasting.max(WRITE_TIMEOUT),
             // Allow for jitter, of which the server adds up to a sixteenth of the wait.
             Wait::Change(longest) => {

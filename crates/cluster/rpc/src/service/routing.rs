@@ -96,7 +96,8 @@ impl Service {
             envelope.body,
             Body::Query { query: Query::External(_) | Query::KvHistory(_) | Query::KvReplicas(_), .. }
         ) || matches!(&envelope.body, Body::Submit { command, .. } if is_checker_report(command));
-        let mut request = Forwarded::new(self, envelope, &facts, facts.server_timeout(&self.config));
+        let timeout = facts.server_timeout(&self.config, !self.is_own(envelope.datacenter.as_deref()));
+        let mut request = Forwarded::new(self, envelope, &facts, timeout);
         let mut deadline = Instant::now() + self.config.hold;
         let mut failures = 0;
         loop {

@@ -108,8 +108,38 @@ fn a_client_agent_outlasts_its_servers_wait_for_another_datacenter() {
         let config = ServiceConfig { hold, ..world::config("dc1", AccessConfig::default()) };
         for (name, request) in samples() {
             let facts = Envelope::from(request).body.facts();
-            assert!(facts.server_timeout(&config) > facts.remote_timeout(&config), "{name} with {hold:?}");
+            assert!(
+                facts.server_timeout(&config, true) > facts.remote_timeout(&config),
+                "{name} with {hold:?}"
+            );
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_agent_keeps_its_server_when_another_datacenter_hangs() {
+    let world = World::start().await;
+    let (client, token) = (world.client([1, 2, 0]), SecretToken::default());
+    client.remove_server(Some("dc2"), &token, 5).await.unwrap();
+    (0..3).for_each(|n| world.silence(world.dc2(n)));
+    let begun = Instant::now();
+    assert_eq!(client.remove_server(Some("dc2"), &token, 5).await, Err(RequestError::Unknown));
+    assert!(begun.elapsed() > HOLD + HOLD / 8, "the wait must exceed a local timeout: {:?}", begun.elapsed());
+    assert_eq!(client.servers.pick(), Some(world.dc1(1).at));
+}
+
+/// The client agent uses either the hung leader or a follower that forwards to it.
+#[tokio::test(start_paused = true)]
+async fn a_hung_leader_fails_a_local_request_at_the_hold_timeout() {
+    for (order, datacenter) in [([0, 1, 2], None), ([0, 1, 2], Some("DC1")), ([1, 2, 0], None)] {
+        let world = World::start().await;
+        let (client, begun) = (world.client(order), Instant::now());
+        *world.dc1(0).consensus.mute.lock() = true;
+        let removed = client.remove_server(datacenter, &SecretToken::default(), 5).await;
+        assert_eq!(removed, Err(RequestError::Unknown));
+        assert!((HOLD..HOLD + HOLD / 4).contains(&begun.elapsed()), "{order:?}: {:?}", begun.elapsed());
+        // The follower may be cut off from the leader, so the agent moves on from it too.
+        assert_eq!(client.servers.pick(), Some(world.dc1(order[1]).at));
     }
 }
 
