@@ -31,12 +31,14 @@ pub(super) fn scoped_fields(
     Ok(request.named(&partition, &namespace))
 }
 
+/// Decodes a list of objects, replacing the content of `to`. If a key is repeated, its last list therefore wins, as in Consul.
 fn each<T: Default>(
     v: &Json,
     wanted: &'static str,
     to: &mut Vec<T>,
     mut read: impl FnMut(&str, &Json, &mut T) -> Result<bool, DecodeError>,
 ) -> Result<bool, DecodeError> {
+    to.clear();
     match v {
         Json::Null => Ok(true),
         Json::Array(items) => {
@@ -181,7 +183,6 @@ pub fn auth_method(body: &[u8], tenancy: &Tenancy) -> Result<AuthMethod, DecodeE
         "tokenlocality" => v.set_str(&mut m.token_locality),
         "config" => opaque(v).map(|c| m.config = c).map(|()| true),
         "namespacerules" => {
-            m.namespace_rules.clear();
             each(v, "api.ACLAuthMethodNamespaceRule", &mut m.namespace_rules, |k, v, rule| match k {
                 "selector" => v.set_str(&mut rule.0),
                 "bindnamespace" => v.set_str(&mut rule.1),
@@ -312,4 +313,30 @@ pub fn login(body: &[u8]) -> Result<LoginBody, DecodeError> {
         _ => Ok(false),
     })?;
     Ok(l)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_of_two_lists_with_the_same_key_wins() {
+        let lists = [
+            ("Policies", "Name"),
+            ("Roles", "Name"),
+            ("ServiceIdentities", "ServiceName"),
+            ("NodeIdentities", "NodeName"),
+            ("TemplatedPolicies", "TemplateName"),
+        ];
+        let token =
+            |fields: &str| acl_token(format!("{{{fields}}}").as_bytes(), &Tenancy::default()).unwrap();
+        for (key, field) in lists {
+            let first = format!(r#""{key}": [{{"{field}": "admin"}}]"#);
+            for list in [&format!(r#"[{{"{field}": "web"}}]"#), "[]", "null"] {
+                let last = format!(r#""{}": {list}"#, key.to_lowercase());
+                assert_ne!(token(&first), token(&last));
+                assert_eq!(token(&format!("{first}, {last}")), token(&last), "{last}");
+            }
+        }
+    }
 }
