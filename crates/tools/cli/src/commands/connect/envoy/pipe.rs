@@ -20,21 +20,26 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates the named pipe and starts the helper process that writes `document` to it.
 pub(super) fn offer(document: &str) -> io::Result<PathBuf> {
-    let name = format!("envoy-{:016x}-bootstrap.json", rand::random::<u64>());
-    let path = std::env::temp_dir().join(name);
-    platform::fs::create_fifo(&path)?;
-    let status = start(&path, "begin", document.as_bytes())?.wait()?;
-    if !status.success() {
-        return Err(io::Error::other(format!(
-            "the process that fills {} ended with {status}",
-            path.display()
-        )));
-    }
-    Ok(path)
+    offer_in(&std::env::temp_dir(), &std::env::current_exe()?, document)
 }
 
-fn start(path: &Path, step: &str, document: &[u8]) -> io::Result<std::process::Child> {
-    let mut command = Command::new(std::env::current_exe()?);
+fn offer_in(directory: &Path, helper: &Path, document: &str) -> io::Result<PathBuf> {
+    let path = directory.join(format!("envoy-{:016x}-bootstrap.json", rand::random::<u64>()));
+    platform::fs::create_fifo(&path)?;
+    let error = match start(helper, &path, "begin", document.as_bytes()).and_then(|mut child| child.wait()) {
+        Ok(status) if status.success() => return Ok(path),
+        Ok(status) => {
+            io::Error::other(format!("the process that fills {} ended with {status}", path.display()))
+        }
+        Err(error) => error,
+    };
+    // No helper is left to remove the pipe. Its error matters more than a failed removal.
+    let _ = fs::remove_file(&path);
+    Err(error)
+}
+
+fn start(helper: &Path, path: &Path, step: &str, document: &[u8]) -> io::Result<std::process::Child> {
+    let mut command = Command::new(helper);
     command.args(["connect", "envoy", COMMAND, step]).arg(path);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = command.spawn()?;
@@ -52,7 +57,7 @@ pub(super) fn run(args: &[String]) -> io::Result<()> {
     let (mut document, path) = (Vec::new(), PathBuf::from(path));
     io::stdin().lock().read_to_end(&mut document)?;
     if step == "begin" {
-        return start(&path, "fill", &document).map(|_child| ());
+        return start(&std::env::current_exe()?, &path, "fill", &document).map(|_child| ());
     }
     let (done, ended) = mpsc::channel();
     let pipe = path.clone();
@@ -65,4 +70,18 @@ pub(super) fn run(args: &[String]) -> io::Result<()> {
         ended.recv_timeout(OPEN_TIMEOUT).map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut));
     fs::remove_file(&path)?;
     filled?
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_helper_leaves_no_pipe() {
+        let directory = tempfile::tempdir().unwrap();
+        for helper in [directory.path().join("missing"), PathBuf::from("false")] {
+            offer_in(directory.path(), &helper, "{}").unwrap_err();
+            assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "{helper:?}");
+        }
+    }
 }
