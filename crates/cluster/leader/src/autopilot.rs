@@ -127,6 +127,8 @@ pub(crate) struct GossipServer {
     pub addr: SocketAddr,
     pub read_replica: bool,
     pub has_disk_problem: bool,
+    /// Whether the disk problem is so severe that the server stores no new data.
+    pub refuses_data: bool,
     pub version: Version,
 }
 
@@ -142,6 +144,7 @@ pub(crate) fn seen(view: &MembershipView<'_>) -> BTreeMap<ServerId, GossipServer
             addr: server.rpc_addr,
             read_replica: server.read_replica,
             has_disk_problem: !member.tag(DISK_TAG).is_empty(),
+            refuses_data: !matches!(member.tag(DISK_TAG), "" | "slow" | "nearly-full"),
             version: version_of(view, member).unwrap_or_default(),
         };
         let known = gossip.entry(id).or_insert(entry);
@@ -233,6 +236,7 @@ pub(crate) fn votes(
             alive: seen.is_some_and(|s| is_alive(s.status)),
             ready,
             healthy_since: stability.healthy_since(id),
+            refuses_data: seen.is_some_and(|s| s.refuses_data),
             version: seen.map(|s| s.version),
             was_nonvoter: seen.is_some_and(|s| stability.was_nonvoter(id, s.version)),
         });

@@ -52,7 +52,7 @@ pub fn report(
         let member = gossip.get(&server.id);
         let voter = view.servers.iter().any(|s| s.id == server.id && s.voter);
         let keeps_up = is_healthy(view, &gossip, server.id);
-        // Disk problems affect only the report: a server with a slow or nearly full disk can still be promoted.
+        // A disk problem makes a server unhealthy in the report, but does not reset its stabilization time.
         let healthy = keeps_up && !member.is_some_and(|s| s.has_disk_problem);
         let zone = zone_of.get(&server.id).cloned().unwrap_or_default();
         let role = match (member.is_some_and(|s| s.read_replica), zone.is_empty(), voter) {

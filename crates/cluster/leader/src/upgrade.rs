@@ -82,7 +82,10 @@ pub(crate) fn plan(
     let has_two_sets =
         (votes_of(new.iter()) + replaced).is_multiple_of(2) && !(has_vacancy && new.iter().all(|c| c.voter));
     let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_two_sets;
-    if available < replaced.max(size) || (available < TOLERANT && available != replaced) || is_in_place {
+    let is_incomplete = available < replaced.max(size) || (available < TOLERANT && available != replaced);
+    // Moving the votes to servers that store no new data would make writes fail.
+    let awaits_disk = old.iter().any(|c| c.voter) && new.iter().any(|c| c.alive && c.refuses_data);
+    if is_incomplete || is_in_place || awaits_disk {
         return (UpgradeStatus::AwaitNewVoters, hold_back(candidates, leader, size));
     }
     let mut plan = zones::plan(&new, leader);

@@ -18,6 +18,8 @@ pub(crate) struct Candidate {
     pub ready: bool,
     /// When the server became healthy, in milliseconds. `None` if it is unhealthy.
     pub healthy_since: Option<u64>,
+    /// Whether the server's disk is full, unwritable or hung.
+    pub refuses_data: bool,
     /// `None` if gossip does not list the server.
     pub version: Option<Version>,
     /// Whether this leader has seen the server as a non-voter with its current version.

@@ -48,6 +48,27 @@ fn only_a_complete_set_takes_the_votes() {
 }
 
 #[test]
+fn an_upgrade_waits_for_new_servers_that_store_no_data() {
+    let problems =
+        [("slow", false), ("nearly-full", false), ("full", true), ("unwritable", true), ("hung", true)];
+    for (problem, refuses_data) in problems {
+        for zones in ["......", "abcabc"] {
+            for affected in 0..6 {
+                let case = format!("{zones}: server {} is {problem}", affected + 1);
+                let mut w = mixed(zones, &["1", "1", "1", "2", "2", "2"], 3);
+                w.members[affected].tags.insert(crate::DISK_TAG.into(), problem.into());
+                let expected = if refuses_data && affected >= 3 { [1, 2, 3] } else { [4, 5, 6] };
+                assert_eq!(settled(&mut w, 1), expected.into(), "{case}");
+                w.members[affected].tags.remove(crate::DISK_TAG);
+                assert_eq!(settled(&mut w, 10), [4, 5, 6].into(), "{case}, repaired");
+                w.members[affected].tags.insert(crate::DISK_TAG.into(), problem.into());
+                assert_eq!(settled(&mut w, 20), [4, 5, 6].into(), "{case}, after the upgrade");
+            }
+        }
+    }
+}
+
+#[test]
 fn an_old_server_votes_again_when_a_new_one_is_lost() {
     let mut w = mixed("......", &["1", "1", "1", "2", "2", "2"], 3);
     assert_eq!(settled(&mut w, 1), [4, 5, 6].into());
