@@ -227,7 +227,9 @@ pub(crate) fn votes(
         let bootstrapping = voters < view.bootstrap_expect as usize;
         let stable = stability.healthy_for(id, now_ms).is_some_and(|t| bootstrapping || t >= needed);
         let reached = configured.zip(seen).is_some_and(|(known, seen)| known.addr == seen.addr);
-        let ready = stable && reached && !voter;
+        let refuses_data = seen.is_some_and(|s| s.refuses_data);
+        // A voter that stores no new data counts against the quorum of each write, so promote one only to reach `bootstrap_expect`.
+        let ready = stable && reached && !voter && (bootstrapping || !refuses_data);
         voters += usize::from(ready);
         candidates.push(zones::Candidate {
             id,
@@ -236,7 +238,7 @@ pub(crate) fn votes(
             alive: seen.is_some_and(|s| is_alive(s.status)),
             ready,
             healthy_since: stability.healthy_since(id),
-            refuses_data: seen.is_some_and(|s| s.refuses_data),
+            refuses_data,
             version: seen.map(|s| s.version),
             was_nonvoter: seen.is_some_and(|s| stability.was_nonvoter(id, s.version)),
         });

@@ -69,6 +69,27 @@ fn an_upgrade_waits_for_new_servers_that_store_no_data() {
 }
 
 #[test]
+fn a_single_voter_is_not_joined_by_servers_with_full_disks() {
+    let cases: [(&str, &[&str], &[u8]); 4] = [
+        ("..", &["1", "2"], &[2]),
+        ("....", &["1", "2", "2", "2"], &[2, 3, 4]),
+        ("...", &["1", "1", "1"], &[1, 2, 3]),
+        ("abc", &["1", "1", "1"], &[1, 2, 3]),
+    ];
+    for (zones, versions, expected) in cases {
+        let mut w = mixed(zones, versions, 1);
+        for member in &mut w.members[1..] {
+            member.tags.insert(crate::DISK_TAG.into(), "full".into());
+        }
+        assert_eq!(settled(&mut w, 1), [1].into(), "{zones} {versions:?}");
+        for member in &mut w.members {
+            member.tags.remove(crate::DISK_TAG);
+        }
+        assert_eq!(settled(&mut w, 10), expected.iter().copied().collect(), "{zones} {versions:?}, repaired");
+    }
+}
+
+#[test]
 fn an_old_server_votes_again_when_a_new_one_is_lost() {
     let mut w = mixed("......", &["1", "1", "1", "2", "2", "2"], 3);
     assert_eq!(settled(&mut w, 1), [4, 5, 6].into());
