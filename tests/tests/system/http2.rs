@@ -26,10 +26,15 @@ fn passes(command: &mut Command) -> Result<()> {
 #[test]
 fn h2spec_passes() -> Result<()> {
     let Some(tools) = client("h2spec") else { return Ok(()) };
-    let (_cluster, port) = server("tls { https { verify_incoming = false } }")?;
+    // One case opens 251 streams. At the default limit they would refuse the next case's connection, until the agent sees theirs close.
+    let (cluster, port) =
+        server("tls { https { verify_incoming = false } } limits { http_max_conns_per_client = 1000 }")?;
     let flags =
         format!("--tls --insecure --host 127.0.0.1 --port {port} --path /v1/status/leader --timeout 10");
-    passes(Command::new(tools.join("h2spec")).args(flags.split(' ')))
+    passes(Command::new(tools.join("h2spec")).args(flags.split(' ')))?;
+    let refused = metric(&cluster.nodes[0], "api_client_limit_exceeded");
+    ensure!(refused == Some(0.0), "{refused:?} connections or streams were refused");
+    Ok(())
 }
 
 #[test]
