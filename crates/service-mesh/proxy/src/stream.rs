@@ -209,14 +209,19 @@ impl Stream {
         }
     }
 
-    pub(crate) async fn close(mut self, last: &[u8]) {
+    pub(crate) async fn close(self, last: &[u8]) {
+        self.close_within(LINGER, last).await;
+    }
+
+    /// Writes `last` and shuts down the write side. Then discards input until the peer closes, or `limit` has passed.
+    pub(crate) async fn close_within(mut self, limit: Duration, last: &[u8]) {
         let close = async {
             self.write_all(last).await?;
             let _ = self.shutdown().await;
             while self.read(&mut [0; 8 << 10]).await? > 0 {}
             io::Result::Ok(())
         };
-        let _gone = Box::pin(timeout(LINGER, close)).await;
+        let _gone = Box::pin(timeout(limit, close)).await;
     }
 
     /// Converts to a relay endpoint. `unread` must be empty.

@@ -49,6 +49,11 @@ impl Corked {
         Self { stream, inspector, batch: BytesMut::new(), is_dirty: false, is_scheduled: false, turn: 0 }
     }
 
+    /// Returns the stream. Frames that are still batched are lost, so call this after a shutdown.
+    pub(crate) fn into_stream(self) -> Stream {
+        self.stream
+    }
+
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.batch.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.batch))? {

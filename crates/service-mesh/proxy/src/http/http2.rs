@@ -24,6 +24,7 @@ use std::{
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     task::Poll,
+    time::Duration,
 };
 use tokio::{sync::Semaphore, task::JoinSet};
 
@@ -44,6 +45,9 @@ const EDGE: Windows = Windows { stream: 256 << 10, connection: 4 << 20, small_fr
 const QUEUE_BYTES_MAX: usize = 512 << 10;
 /// The lower bound of h2's limits on reset streams. Clients may open, and then reset, this many streams before they receive our SETTINGS.
 const RESETS_MIN: u32 = 100;
+/// How long to wait for the client to close after the last frame. It sends WINDOW_UPDATE frames while it reads, and a closed socket would
+/// answer with a TCP reset, which discards the unsent responses.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn settings(is_edge: bool, streams: u32) -> Builder {
     let windows = if is_edge { EDGE } else { MESH };
@@ -64,21 +68,44 @@ fn settings(is_edge: bool, streams: u32) -> Builder {
     settings
 }
 
+/// How a connection has ended.
+enum End {
+    /// All streams are complete.
+    Finished,
+    /// h2 has rejected the client's input with a GOAWAY.
+    Rejected,
+    /// The connection has failed or timed out.
+    Lost,
+}
+
 pub(super) async fn serve(
     peer: &Arc<Peer>,
     stream: Stream,
-    mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
+    closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) {
+    let decoded = Arc::<AtomicU64>::default();
+    let frames = Frames::new(matches!(stream.socket().io, Io::Unix(_)));
+    let mut stream = Corked::new(stream, Some(Inspector { frames, decoded: decoded.clone() }));
+    match serve_streams(peer, &mut stream, &decoded, closing).await {
+        End::Finished => stream.into_stream().close_within(CLOSE_TIMEOUT, &[]).await,
+        End::Rejected => stream.into_stream().close(&[]).await,
+        End::Lost => {}
+    }
+}
+
+async fn serve_streams(
+    peer: &Arc<Peer>,
+    stream: &mut Corked,
+    decoded: &AtomicU64,
+    mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
+) -> End {
     let limit = peer.edge.map_or(STREAMS_MAX, |edge| edge.streams.unwrap_or(u32::MAX >> 1));
     // Exempt this connection from the short idle timeout that applies during a drain, because h2 may still hold unsent data. h2 closes the
     // connection itself after the GOAWAY.
     peer.is_blocked.store(true, Relaxed);
-    let decoded = Arc::<AtomicU64>::default();
-    let frames = Frames::new(matches!(stream.socket().io, Io::Unix(_)));
-    let stream = Corked::new(stream, Some(Inspector { frames, decoded: decoded.clone() }));
     // The client's HTTP/2 preface has already arrived, so the handshake does not wait.
     let Ok(mut connection) = settings(peer.edge.is_some(), limit).handshake::<_, Chunk>(stream).await else {
-        return;
+        return End::Lost;
     };
     let (mut streams, queue) = (JoinSet::new(), Arc::new(Semaphore::new(QUEUE_BYTES_MAX)));
     let (mut timer, mut has_sent_goaway) = (pin!(peer.timer()), false);
@@ -98,9 +125,10 @@ pub(super) async fn serve(
                 Some(Err(error)) if error.is_library() => {
                     peer.stats.protocol_errors.increment();
                     Exchange::record_refusal(peer, None, "DPE", "http2.connection_error");
-                    return Poll::Ready(());
+                    return Poll::Ready(End::Rejected);
                 }
-                _ => return Poll::Ready(()),
+                Some(Err(_)) => return Poll::Ready(End::Lost),
+                None => return Poll::Ready(End::Finished),
             };
             // Bound the tasks too: a reset stream no longer counts against h2's stream limit, but its task may still be running.
             if streams.len() > 2 * limit as usize {
@@ -123,9 +151,9 @@ pub(super) async fn serve(
             recorded += 1;
             Exchange::record_refusal(peer, None, "DPE", "http2.stream_refused");
         }
-        peer.poll_expired(cx, timer.as_mut())
+        peer.poll_expired(cx, timer.as_mut()).map(|()| End::Lost)
     })
-    .await;
+    .await
 }
 
 async fn answer(

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
 mod bodies;
+mod closing;
 mod endpoints;
 mod generated;
 mod mutual_tls;

@@ -5,7 +5,7 @@ use proxy_plan::Update;
 use runtime::{RngSeed, Shutdown, SystemClock, Tasks};
 use serde_json::{Value as Json, json};
 use std::{sync::Arc, time::Duration};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::{TcpSocket, UnixListener, UnixStream};
 
 /// A generous timeout, so that a failing test does not hang.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,6 +40,15 @@ impl Rig {
     /// The address of the Unix socket `name`, in the JSON form of the proxy's configuration.
     pub fn address(&self, name: &str) -> Json {
         json!({ "Unix": [self.directory.path().join(name), null] })
+    }
+
+    /// Reserves a loopback TCP port for a listener. Returns the reservation, and its address in the JSON form.
+    pub fn reserve_port() -> (TcpSocket, Json) {
+        let reserved = TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = reserved.local_addr().unwrap();
+        (reserved, json!({ "Tcp": [address.ip(), address.port()] }))
     }
 
     pub async fn apply(&self, resources: Json) {

@@ -5,7 +5,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{TcpSocket, TcpStream},
+    net::TcpStream,
     time::{sleep, timeout},
 };
 
@@ -53,16 +53,13 @@ async fn a_slow_reader_gets_all_that_was_sent_before_a_failed_write() {
 async fn an_upload_that_times_out_at_a_unix_socket_ends_with_a_reset() {
     let rig = Rig::new();
     let _application = rig.listen("app");
-    let reserved = TcpSocket::new_v4().unwrap();
-    reserved.set_reuseaddr(true).unwrap();
-    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = reserved.local_addr().unwrap();
+    let (reserved, address) = Rig::reserve_port();
     let tcp = json!({ "cluster": "app", "lifetime": { "idle": Duration::from_secs(1) } });
     let mut listener = rig.listener("in", json!([{ "handler": { "Tcp": tcp } }]));
-    listener["Listener"]["address"] = json!({ "Tcp": [address.ip(), address.port()] });
+    listener["Listener"]["address"] = address;
     rig.apply(json!([rig.cluster("app", json!({})), listener])).await;
 
-    let mut client = TcpStream::connect(address).await.unwrap();
+    let mut client = TcpStream::connect(reserved.local_addr().unwrap()).await.unwrap();
     let error = tokio::io::copy(&mut tokio::io::repeat(0), &mut client).await.unwrap_err();
     // A graceful close would have produced `BrokenPipe` instead.
     assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
