@@ -21,7 +21,19 @@ pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// Serves calls until the connection closes. On shutdown it refuses new calls and lets running ones finish.
-pub(crate) async fn run(io: Box<dyn Io>, router: Router, keepalive: Keepalive, shutdown: Shutdown) {
+pub(crate) async fn run(mut io: Box<dyn Io>, router: Router, keepalive: Keepalive, shutdown: Shutdown) {
+    if let Err(error) = serve(&mut io, router, keepalive, shutdown).await {
+        tracing::trace!(%error, "gRPC connection ended");
+    }
+    Box::pin(tls::linger(io)).await;
+}
+
+async fn serve(
+    io: &mut Box<dyn Io>,
+    router: Router,
+    keepalive: Keepalive,
+    shutdown: Shutdown,
+) -> hyper::Result<()> {
     let tasks = Arc::default();
     let spawner = Spawner(Arc::downgrade(&tasks));
     let service = service_fn(|request| {
@@ -42,14 +54,11 @@ pub(crate) async fn run(io: Box<dyn Io>, router: Router, keepalive: Keepalive, s
             .keep_alive_timeout(keepalive.timeout)
             .serve_connection(TokioIo::new(AcceptEmptyAuthority::new(io)), service)
     );
-    let result = tokio::select! {
+    tokio::select! {
         result = connection.as_mut() => result,
         () = shutdown.wait() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
-    };
-    if let Err(e) = result {
-        tracing::trace!(error = %e, "gRPC connection ended");
     }
 }

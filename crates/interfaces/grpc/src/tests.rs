@@ -27,6 +27,7 @@ pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
 pub(crate) const SETTINGS: u8 = 4;
 const PING: u8 = 6;
+const GOAWAY: u8 = 7;
 
 const CHECK: &str = "/grpc.health.v1.Health/Check";
 const ECHO: &str = "/test.Echo/Stream";
@@ -189,6 +190,19 @@ async fn an_idle_client_stays_connected_while_it_acknowledges_pings() {
     }
     assert_eq!(next_frame(&mut io, DATA).await, None);
     assert_eq!(started.elapsed(), KEEPALIVE.interval * 4 + KEEPALIVE.timeout);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_frames_do_not_reset_a_closing_connection() {
+    let protocol_error = frame(DATA, 0, 0, &[]);
+    for last in [frame(GOAWAY, 0, 0, &[0; 8]), protocol_error] {
+        let (mut io, mut tasks) = connect_raw().await;
+        io.write_all(&last).await.unwrap();
+        next_frame(&mut io, GOAWAY).await.unwrap();
+        assert_eq!(next_frame(&mut io, DATA).await, None);
+        io.write_all(&frame(PING, 0, 0, &[0; 8])).await.unwrap();
+        tasks.join_next().await.unwrap().unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

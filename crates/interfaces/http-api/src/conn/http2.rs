@@ -27,6 +27,7 @@ use std::{
     pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 use targets::{AcceptAnyTarget, PREFACE_BYTES, TARGET_HEADER};
 use tokio::{
@@ -36,6 +37,9 @@ use tokio::{
 };
 
 const STREAMS_MAX: u32 = 250;
+/// How long to wait for the client to close after the last frame. It sends WINDOW_UPDATE frames while it reads, and a closed socket would
+/// answer with a TCP reset, which discards the unsent responses.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 const TOO_MANY: &str = "Too many concurrent requests from this address (limits.http_max_conns_per_client).\n";
 const AGENT_FULL: &str = "Too many concurrent requests on this agent.\n";
@@ -49,11 +53,12 @@ pub(crate) async fn drive(
 ) {
     let tasks = Arc::default();
     let (spawner, prepaid) = (Spawner(Arc::downgrade(&tasks)), Arc::new(Semaphore::new(1)));
-    if let Err(error) =
-        Arc::new(Connection { dispatcher, peer, shutdown, spawner, prepaid }).serve(&mut io).await
-    {
-        tracing::trace!(%error, ?peer, "HTTP/2 connection ended");
-        tls::linger(io.as_mut()).await;
+    match Arc::new(Connection { dispatcher, peer, shutdown, spawner, prepaid }).serve(&mut io).await {
+        Ok(()) => drop(timeout(CLOSE_TIMEOUT, tokio::io::copy(&mut io, &mut tokio::io::sink())).await),
+        Err(error) => {
+            tracing::trace!(%error, ?peer, "HTTP/2 connection ended");
+            tls::linger(io.as_mut()).await;
+        }
     }
     drop(io);
     // Repeat until no handler is left, because a stream that was just opened may spawn its handler during the wait.
@@ -85,7 +90,7 @@ impl Connection {
         let mut preface = [0; PREFACE_BYTES];
         tokio::select! {
             read = timeout(read_timeout, io.read_exact(&mut preface)) => read??,
-            () = self.shutdown.wait() => return Ok(()),
+            () = self.shutdown.wait() => return Err(io::ErrorKind::ConnectionAborted.into()),
         };
         let (reader, writer) = tokio::io::split(io);
         let io = tokio::io::join(AcceptAnyTarget::new(&preface, reader), writer);

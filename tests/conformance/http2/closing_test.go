@@ -1,0 +1,101 @@
+package http2
+
+import (
+	"bytes"
+	"crypto/tls"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/consul/api"
+)
+
+// Frame types and flags, from RFC 9113, section 6.
+const (
+	headersFrame  = 1
+	settingsFrame = 4
+	goawayFrame   = 7
+	unknownFrame  = 0xff
+	endsRequest   = 0x01 | 0x04 // END_STREAM and END_HEADERS
+)
+
+const deadline = time.Minute
+
+func frame(kind, flags, stream byte, payload []byte) []byte {
+	return append([]byte{0, byte(len(payload) >> 8), byte(len(payload)), kind, flags, 0, 0, 0, stream}, payload...)
+}
+
+// dial connects from 127.0.0.<host>, so that each test has its own connection limit. Its streams have a flow control window of zero.
+func dial(host byte) (*tls.Conn, error) {
+	settings := must(api.SetupTLSConfig(&config.TLSConfig))
+	settings.NextProtos = []string{"h2"}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, host)}, Timeout: deadline}
+	conn, err := tls.DialWithDialer(&dialer, "tcp", config.Address, settings)
+	if err != nil {
+		return nil, err
+	}
+	must(0, conn.SetDeadline(time.Now().Add(deadline)))
+	must(conn.Write(append([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), frame(settingsFrame, 0, 0, []byte{0, 4, 0, 0, 0, 0})...)))
+	return conn, nil
+}
+
+// next returns the payload of the next frame of one type.
+func next(conn *tls.Conn, kind byte) []byte {
+	for {
+		var header [9]byte
+		must(io.ReadFull(conn, header[:]))
+		payload := make([]byte, int(header[1])<<8|int(header[2]))
+		must(io.ReadFull(conn, payload))
+		if header[3] == kind {
+			return payload
+		}
+	}
+}
+
+// stall sends more requests than the limit, and returns how many got status 200. Their bodies stay unsent.
+func stall(conn *tls.Conn) (accepted int) {
+	const path, status200 = "/v1/status/leader", 0x88
+	request := append([]byte{0x82, 0x87, 0x01, 1, 'a', 0x04, byte(len(path))}, path...)
+	for i := range byte(limit + 1) {
+		must(conn.Write(frame(headersFrame, endsRequest, 2*i+1, request)))
+		if next(conn, headersFrame)[0] == status200 {
+			accepted++
+		}
+	}
+	return accepted
+}
+
+func TestStalledStreamsCountUntilTheirConnectionCloses(t *testing.T) {
+	conn := must(dial(2))
+	if accepted := stall(conn); accepted != limit {
+		t.Fatal(accepted)
+	}
+	if _, err := dial(2); err == nil {
+		t.Fatal("a connection beyond the limit was accepted")
+	}
+	must(0, conn.NetConn().Close())
+	for start := time.Now(); time.Since(start) < deadline; {
+		if conn, err := dial(2); err == nil {
+			accepted := stall(conn)
+			must(0, conn.NetConn().Close())
+			if accepted == limit {
+				return
+			}
+		}
+	}
+	t.Fatal("the streams of a closed connection still count")
+}
+
+// A client sends WINDOW_UPDATE frames for as long as it reads. A reset would discard the responses in the agent's send buffer.
+func TestLateFramesDoNotResetAClosingConnection(t *testing.T) {
+	conn := must(dial(3))
+	defer conn.Close()
+	must(conn.Write(frame(goawayFrame, 0, 0, make([]byte, 8))))
+	next(conn, goawayFrame)
+	must(io.ReadAll(conn))
+	// More than the socket buffers hold, so that the write cannot complete before a reset arrives.
+	if _, err := conn.Write(bytes.Repeat(frame(unknownFrame, 0, 0, make([]byte, 1<<14)), 1<<10)); err != nil {
+		t.Fatal(err)
+	}
+}
