@@ -209,19 +209,27 @@ impl Stream {
         }
     }
 
-    pub(crate) async fn close(self, last: &[u8]) {
-        self.close_within(LINGER, last).await;
-    }
-
-    /// Writes `last` and shuts down the write side. Then discards input until the peer closes, or `limit` has passed.
-    pub(crate) async fn close_within(mut self, limit: Duration, last: &[u8]) {
+    pub(crate) async fn close(mut self, last: &[u8]) {
         let close = async {
             self.write_all(last).await?;
             let _ = self.shutdown().await;
             while self.read(&mut [0; 8 << 10]).await? > 0 {}
             io::Result::Ok(())
         };
-        let _gone = Box::pin(timeout(limit, close)).await;
+        let _gone = Box::pin(timeout(LINGER, close)).await;
+    }
+
+    /// Discards input until the peer closes, or has received all data and then sent nothing for `quiet`. The caller sets the deadline.
+    pub(crate) async fn await_close(mut self, quiet: Duration) {
+        let (queue, mut discarded) = (self.socket().send_queue(), vec![0; 8 << 10]);
+        loop {
+            let is_delivered = queue.as_ref().is_none_or(|queue| queue.bytes() == 0);
+            match timeout(if is_delivered { quiet } else { LINGER }, self.read(&mut discarded)).await {
+                Ok(Ok(1..)) => {}
+                Err(_elapsed) if !is_delivered => {}
+                _ => return,
+            }
+        }
     }
 
     /// Converts to a relay endpoint. `unread` must be empty.

@@ -26,7 +26,7 @@ use std::{
     task::Poll,
     time::Duration,
 };
-use tokio::{sync::Semaphore, task::JoinSet};
+use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 
 /// Receive window sizes for flow control.
 struct Windows {
@@ -48,6 +48,8 @@ const RESETS_MIN: u32 = 100;
 /// How long to wait for the client to close after the last frame. It sends WINDOW_UPDATE frames while it reads, and a closed socket would
 /// answer with a TCP reset, which discards the unsent responses.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Ends the wait for a client that has received all data, and neither closes nor sends a frame.
+const CLOSE_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn settings(is_edge: bool, streams: u32) -> Builder {
     let windows = if is_edge { EDGE } else { MESH };
@@ -87,7 +89,9 @@ pub(super) async fn serve(
     let frames = Frames::new(matches!(stream.socket().io, Io::Unix(_)));
     let mut stream = Corked::new(stream, Some(Inspector { frames, decoded: decoded.clone() }));
     match serve_streams(peer, &mut stream, &decoded, closing).await {
-        End::Finished => stream.into_stream().close_within(CLOSE_TIMEOUT, &[]).await,
+        End::Finished => {
+            drop(timeout(CLOSE_TIMEOUT, stream.into_stream().await_close(CLOSE_IDLE_TIMEOUT)).await);
+        }
         End::Rejected => stream.into_stream().close(&[]).await,
         End::Lost => {}
     }

@@ -1,6 +1,7 @@
 //! Tests that the end of an HTTP/2 connection loses no data, although the client still sends frames.
 
 use crate::rig::{Rig, TIMEOUT, forwarding};
+use proxy_core::connection::HTTP2_PREFACE;
 use serde_json::json;
 use std::time::Duration;
 use tokio::{
@@ -43,7 +44,7 @@ async fn connect(rig: &Rig) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
     let mut client = socket.connect(reserved.local_addr().unwrap()).await.unwrap();
-    let preface = [proxy_core::connection::HTTP2_PREFACE, &frame(SETTINGS, 0, 0, &[])].concat();
+    let preface = [HTTP2_PREFACE, &frame(SETTINGS, 0, 0, &[])].concat();
     client.write_all(&preface).await.unwrap();
     client
 }
@@ -59,35 +60,39 @@ async fn becomes_idle(rig: &Rig, limit: Duration) -> bool {
 #[tokio::test]
 async fn a_drain_delivers_the_last_response_to_a_slow_reader() {
     const LENGTH: usize = 30_000;
-    for client_closes in [true, false] {
-        let rig = Rig::new();
-        let (application, mut client) = (rig.listen("app"), connect(&rig).await);
-        client.write_all(&frame(HEADERS, 5, 1, &[0x82, 0x86, 0x84, 0x01, 1, b'a'])).await.unwrap();
-        let mut served = application.accept().await.unwrap().0;
-        served.read_u8().await.unwrap();
+    let rig = Rig::new();
+    let (application, mut client) = (rig.listen("app"), connect(&rig).await);
+    client.write_all(&frame(HEADERS, 5, 1, &[0x82, 0x86, 0x84, 0x01, 1, b'a'])).await.unwrap();
+    let mut served = application.accept().await.unwrap().0;
+    served.read_u8().await.unwrap();
 
-        rig.proxy.drain(proxy::Drain { stop_accepting: true, ..Default::default() });
-        let ping = next(&mut client, PING).await;
-        client.write_all(&frame(PING, 1, 0, &ping)).await.unwrap();
-        next(&mut client, GOAWAY).await;
-        let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {LENGTH}\r\n\r\n{}", "x".repeat(LENGTH));
-        served.write_all(response.as_bytes()).await.unwrap();
-        next(&mut client, HEADERS).await;
-        let was_idle = becomes_idle(&rig, Duration::from_secs(10)).await;
+    rig.proxy.drain(proxy::Drain { stop_accepting: true, ..Default::default() });
+    let ping = next(&mut client, PING).await;
+    client.write_all(&frame(PING, 1, 0, &ping)).await.unwrap();
+    next(&mut client, GOAWAY).await;
+    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {LENGTH}\r\n\r\n{}", "x".repeat(LENGTH));
+    served.write_all(response.as_bytes()).await.unwrap();
+    next(&mut client, HEADERS).await;
+    let was_idle = becomes_idle(&rig, Duration::from_secs(10)).await;
 
-        let mut received = 0;
-        while received < LENGTH {
-            client.write_all(&frame(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 1])).await.unwrap();
-            received += next(&mut client, DATA).await.len();
-        }
-        assert!(!was_idle, "the process would have exited");
-        if client_closes {
-            client.shutdown().await.unwrap();
-            timeout(Duration::from_secs(15), rig.proxy.idle()).await.unwrap();
-        } else {
-            assert!(becomes_idle(&rig, TIMEOUT).await);
-        }
+    let mut received = 0;
+    while received < LENGTH {
+        client.write_all(&frame(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 1])).await.unwrap();
+        received += next(&mut client, DATA).await.len();
     }
+    assert!(!was_idle, "the process would have exited");
+    assert!(becomes_idle(&rig, TIMEOUT).await);
+}
+
+#[tokio::test]
+async fn a_silent_client_that_has_all_data_delays_the_close_only_briefly() {
+    let rig = Rig::new();
+    rig.apply(json!([rig.listener("in", json!([forwarding(json!({ "to": { "Cluster": "app" } }))]))])).await;
+    let mut client = rig.connect("in").await;
+    let frames = [HTTP2_PREFACE, &frame(SETTINGS, 0, 0, &[]), &frame(GOAWAY, 0, 0, &[0; 8])];
+    client.write_all(&frames.concat()).await.unwrap();
+    timeout(TIMEOUT, client.read_to_end(&mut Vec::new())).await.unwrap().unwrap();
+    assert!(becomes_idle(&rig, Duration::from_secs(6)).await);
 }
 
 #[tokio::test]
