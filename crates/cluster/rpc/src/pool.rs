@@ -85,6 +85,11 @@ impl Pool {
         Self { tunnels: Some(tunnels), ..self }
     }
 
+    /// The signal that closes all connections of this pool.
+    pub(crate) fn shutdown(&self) -> &runtime::Shutdown {
+        self.tasks.shutdown()
+    }
+
     /// Notified when TLS prevents a connection to a server.
     pub fn tls_failures(&self) -> watch::Receiver<()> {
         self.tls_failures.subscribe()

@@ -101,6 +101,7 @@ impl Service {
         let mut deadline = Instant::now() + self.config.hold;
         let mut failures = 0;
         loop {
+            self.ensure_running()?;
             let Some(server) = self.servers.pick() else {
                 if Instant::now() + RETRY_PAUSE >= deadline || self.servers.is_settled_empty() {
                     return Err(RequestError::NoServers);
@@ -142,7 +143,7 @@ impl Service {
             }
             failures += 1;
             let retry_at = Instant::now() + self.servers.retry_delay(failures);
-            tokio::time::sleep_until(retry_at.min(deadline)).await;
+            self.pool.shutdown().race(tokio::time::sleep_until(retry_at.min(deadline))).await;
         }
     }
 
@@ -170,8 +171,14 @@ impl Service {
         }
     }
 
-    /// Sleeps until leadership changes or a short pause is over; fails once the deadline has passed.
+    /// Fails once the agent is shutting down. Raft and the connections to servers have stopped by then, so no retry can succeed.
+    fn ensure_running(&self) -> Result<(), RequestError> {
+        if self.pool.shutdown().is_triggered() { Err(RequestError::ShuttingDown) } else { Ok(()) }
+    }
+
+    /// Sleeps until leadership changes or a short pause is over; fails once the deadline has passed, or at shutdown.
     pub(super) async fn wait_for_leader(&self, deadline: Instant) -> Result<(), RequestError> {
+        self.ensure_running()?;
         if Instant::now() + RETRY_PAUSE >= deadline {
             return Err(RequestError::NoLeader);
         }

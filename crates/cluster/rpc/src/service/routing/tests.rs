@@ -51,6 +51,32 @@ async fn a_request_waits_for_a_leader_but_not_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stopping_agent_waits_for_neither_a_leader_nor_a_server() {
+    use crate::{Reader as _, Writer as _};
+    for (is_client, stops_after) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
+        let world = World::start().await;
+        world.elect("dc1", None);
+        let service = if is_client { world.client([0, 1, 2]) } else { world.dc1(1).service.clone() };
+        if is_client {
+            (0..3).for_each(|n| world.kill(world.dc1(n)));
+        }
+        let (token, begun) = (SecretToken::default(), Instant::now());
+        let (write, removal, read, ()) = tokio::join!(
+            service.submit(None, &token, world::put("key", 0)),
+            service.remove_server(None, &token, 5),
+            service.query(Query::CaRoots, QueryOptions::default()),
+            async {
+                sleep(Duration::from_secs(stops_after)).await;
+                service.pool.shutdown().trigger();
+            }
+        );
+        let (errors, case) = ([write.err(), removal.err(), read.err()], (is_client, stops_after));
+        assert_eq!(errors, [const { Some(RequestError::ShuttingDown) }; 3], "{case:?}");
+        assert!(begun.elapsed() < Duration::from_millis(1000 * stops_after + 200), "{case:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_what_is_harmless_is_asked_again_when_a_server_ends() {
     for repeatable in [false, true] {
         let world = World::start().await;
