@@ -131,6 +131,29 @@ mod tests {
         }
     }
 
+    /// Asks cargo, because it merges profiles and package overrides by its own rules. `RUSTC_BOOTSTRAP` enables the unstable `--unit-graph`.
+    #[test]
+    fn releases_are_stripped_and_profiling_builds_are_not() -> Result<()> {
+        let (names, build_directory) = (Target::ALL[0].binaries(), tempfile::tempdir()?);
+        for (profile, is_stripped) in [("release", true), ("dist", true), ("profiling", false)] {
+            let graph = output(
+                Command::new(cargo())
+                    .args(["build", "--locked", "--unit-graph", "-Zunstable-options", "--profile", profile])
+                    .args(names.iter().flat_map(|name| ["--package", name, "--bin", name]))
+                    .envs([("RUSTC_BOOTSTRAP", "1"), ("RUSTC_WORKSPACE_WRAPPER", "")])
+                    .env("CARGO_TARGET_DIR", build_directory.path()),
+            )?;
+            let graph: Value = serde_json::from_str(&graph)?;
+            let roots: Vec<usize> = serde_json::from_value(graph["roots"].clone())?;
+            assert_eq!(roots.len(), names.len());
+            for unit in roots.into_iter().map(|root| &graph["units"][root]) {
+                let (name, strip) = (&unit["target"]["name"], &unit["profile"]["strip"]["resolved"]);
+                assert_eq!(strip["Named"] == "symbols", is_stripped, "{name} in {profile}: {strip}");
+            }
+        }
+        Ok(())
+    }
+
     #[test]
     fn an_archive_has_no_revision_but_an_unreadable_checkout_is_an_error() -> Result<()> {
         let root = tempfile::tempdir()?;
