@@ -146,10 +146,11 @@ async fn serve_streams(
                 continue;
             }
             let queue = queue.clone();
-            streams.spawn(async move {
+            // Box the future, which takes about 5 KiB. tokio would copy it several times to start and to end the task.
+            streams.spawn(Box::pin(async move {
                 answer(&exchange, request, respond, &queue).await;
                 exchange.abandon_request();
-            });
+            }));
         }
         while recorded < decoded.load(Relaxed) {
             recorded += 1;
