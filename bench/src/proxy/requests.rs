@@ -52,6 +52,15 @@ impl Figure {
     }
 }
 
+/// One round of load through a sidecar pair.
+struct Round {
+    /// Successful requests per second.
+    rate: f64,
+    /// CPU time of both sidecars per request, in microseconds.
+    cpu_micros: f64,
+    outcome: Outcome,
+}
+
 struct Bench<'a> {
     options: &'a Options,
     /// The proxies under test. The first is the built-in proxy, and the second is the baseline for ratios.
@@ -113,18 +122,20 @@ impl Bench<'_> {
         Ok(pair)
     }
 
-    fn at_rate(&self, to: SocketAddr, row: Row, rate: f64) -> Result<Outcome> {
-        let clients = self.runtime.block_on(load::connect(to, row))?;
-        self.runtime.block_on(load::run(to, row, clients, self.options.length, Some(rate)))
+    /// Sends requests to the backend at `rate` per second, without sidecars.
+    fn direct(&self, backend: SocketAddr, row: Row, rate: f64) -> Result<Outcome> {
+        let clients = self.runtime.block_on(load::connect(backend, row))?;
+        self.runtime.block_on(load::run(backend, row, clients, self.options.length, Some(rate)))
     }
 
-    /// Runs a sidecar pair at full load. Returns requests per second, CPU microseconds per request, and the error count.
-    fn saturate(&self, pair: &Pair, row: Row, length: Duration) -> Result<(f64, f64, usize)> {
+    /// Sends requests through a sidecar pair, at `rate` per second or else at full load.
+    fn through(&self, pair: &Pair, row: Row, length: Duration, rate: Option<f64>) -> Result<Round> {
         let clients = self.runtime.block_on(load::connect(pair.entrance, row)).with_context(|| pair.log())?;
         let ([caller, callee], began) = (pair.stopwatches()?, std::time::Instant::now());
-        let outcome = self.runtime.block_on(load::run(pair.entrance, row, clients, length, None))?;
+        let outcome = self.runtime.block_on(load::run(pair.entrance, row, clients, length, rate))?;
         let (used, count) = (caller.elapsed()? + callee.elapsed()?, outcome.latencies.len() as f64);
-        Ok((count / began.elapsed().as_secs_f64(), used.as_secs_f64() * 1e6 / count, outcome.errors))
+        let (rate, cpu_micros) = (count / began.elapsed().as_secs_f64(), used.as_secs_f64() * 1e6 / count);
+        Ok(Round { rate, cpu_micros, outcome })
     }
 
     fn requests(&mut self, row: Row) -> Result<()> {
@@ -132,25 +143,27 @@ impl Bench<'_> {
         let pairs: Vec<_> = (0..self.programs.len())
             .map(|program| self.pair(program, row, backend, &[]))
             .collect::<Result<_>>()?;
-        let [mut rates, mut cpu, mut p50, mut p99] = self.figures();
+        let [mut rates, mut cpu, mut paced_cpu, mut p50, mut p99] = self.figures();
         let mut errors = Vec::new();
         for pair in &pairs {
-            errors.push(self.saturate(pair, row, WARM_UP)?.2);
+            errors.push(self.through(pair, row, WARM_UP, None)?.outcome.errors);
         }
         for _ in 0..self.options.rounds {
             for (program, pair) in pairs.iter().enumerate() {
-                let (rate, micros, failed) = self.saturate(pair, row, self.options.length)?;
-                rates.0[program].push(rate);
-                cpu.0[program].push(micros);
-                errors[program] += failed;
+                let round = self.through(pair, row, self.options.length, None)?;
+                rates.0[program].push(round.rate);
+                cpu.0[program].push(round.cpu_micros);
+                errors[program] += round.outcome.errors;
             }
         }
         // Send at half of Envoy's maximum rate, or half of the built-in proxy's if Envoy is not measured.
         let rate = rates.median(usize::from(self.options.envoy.is_some())) / 2.0;
         for _ in 0..self.options.rounds {
-            let direct = self.at_rate(backend, row, rate)?;
+            let direct = self.direct(backend, row, rate)?;
             for (program, pair) in pairs.iter().enumerate() {
-                let outcome = self.at_rate(pair.entrance, row, rate)?;
+                let Round { cpu_micros, outcome, .. } =
+                    self.through(pair, row, self.options.length, Some(rate))?;
+                paced_cpu.0[program].push(cpu_micros);
                 p50.0[program].push(outcome.percentile(50) - direct.percentile(50));
                 p99.0[program].push(outcome.percentile(99) - direct.percentile(99));
                 errors[program] += outcome.errors;
@@ -158,6 +171,7 @@ impl Bench<'_> {
         }
         self.print(row, "requests/s", &rates);
         self.print(row, "CPU of both sidecars, µs/request", &cpu);
+        self.print(row, &format!("CPU of both sidecars at {rate:.0}/s, µs/request"), &paced_cpu);
         self.print(row, &format!("added p50 at {rate:.0}/s, µs"), &p50);
         self.print(row, &format!("added p99 at {rate:.0}/s, µs"), &p99);
         self.print(
