@@ -31,20 +31,17 @@ start() {
   )
 }
 
-# server <dc number> <server number> <servers> [more arguments]
+# server <dc number> <server number> [more arguments]
 server() {
   name=dc$1-s$2
   certificate "$name" "dc$1" -server -node "s$2"
-  dc=$1 number=$2 expect=$3
-  shift 3
-  start "$name" "$praetor" agent -config-file "$here/server.hcl" -encrypt "$key" -datacenter "dc$dc" -node "s$number" \
-    -bind "127.0.$dc.$number" -client "127.0.$dc.$number" -bootstrap-expect "$expect" -retry-join "127.0.$dc.1" "$@"
+  shift 2
+  start "$name" "$praetor" agent -config-file "$here/server.hcl" -config-file "$here/nodes/$name.hcl" -encrypt "$key" "$@"
 }
 
 client() {
   certificate "dc$1-c1" "dc$1" -client
-  start "dc$1-c1" "$praetor" agent -config-file "$here/client.hcl" -encrypt "$key" -datacenter "dc$1" -node c1 \
-    -bind "127.0.$1.8" -client "127.0.$1.8" -retry-join "127.0.$1.1"
+  start "dc$1-c1" "$praetor" agent -config-file "$here/client.hcl" -config-file "$here/nodes/dc$1-c1.hcl" -encrypt "$key"
 }
 
 # gateway <dc number> <gateway number>: registered with the agent of server 1
@@ -63,11 +60,11 @@ up() {
   mkdir -p "$work"
   key=$("$praetor" keygen)
   (cd "$work" && "$praetor" tls ca create > /dev/null)
-  server 1 1 3
-  server 1 2 3
-  server 1 3 3
-  server 2 1 1 -config-file "$here/secondary.hcl"
-  server 3 1 1 -config-file "$here/secondary.hcl"
+  server 1 1
+  server 1 2
+  server 1 3
+  server 2 1 -config-file "$here/secondary.hcl"
+  server 3 1 -config-file "$here/secondary.hcl"
   client 1
   client 2
   client 3

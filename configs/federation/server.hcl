@@ -1,5 +1,4 @@
-# A server for any datacenter that federates through mesh gateways. Pass per-server settings as flags:
-# -datacenter, -node, -bind, -bootstrap-expect, -retry-join.
+# A server for any datacenter that federates through mesh gateways. The settings of each server are in nodes/.
 server             = true
 primary_datacenter = "dc1"
 data_dir           = "data"

@@ -105,6 +105,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "runtime",
         ],
     ),
+    ("demo", &["types", "api", "api-client", "connect-ca", "http-endpoint", "pattern", "runtime"]),
     ("rpc", &["types", "acl", "archive", "catalog", "faults", "filter", "runtime", "telemetry", "tls"]),
     (
         "http-api",
@@ -188,6 +189,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "config-plan",
             "syntax",
             "connect-ca",
+            "demo",
             "gateway-process",
             "mesh",
             "mesh-import",

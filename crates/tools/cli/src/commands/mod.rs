@@ -8,6 +8,7 @@ mod config;
 mod connect;
 mod context;
 mod debug;
+mod demo;
 mod event;
 mod exec;
 mod force_leave;

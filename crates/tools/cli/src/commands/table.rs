@@ -280,6 +280,7 @@ pub(crate) static ALL: &[Entry] = &[
     C(&connect::explain::COMMAND),
     C(&connect::status::COMMAND),
     C(&debug::COMMAND),
+    C(&demo::COMMAND),
     C(&event::COMMAND),
     C(&exec::COMMAND),
     group(

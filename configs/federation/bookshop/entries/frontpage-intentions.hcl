@@ -1,0 +1,4 @@
+# Who may call frontpage.
+Kind    = "service-intentions"
+Name    = "frontpage"
+Sources = [{ Name = "gateway", Action = "allow" }]

@@ -1,0 +1,4 @@
+# Who may call ratings.
+Kind    = "service-intentions"
+Name    = "ratings"
+Sources = [{ Name = "reviews", Action = "allow" }]

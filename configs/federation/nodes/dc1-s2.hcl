@@ -1,0 +1,8 @@
+# Server s2 of dc1. Load it with server.hcl.
+datacenter  = "dc1"
+node_name   = "s2"
+bind_addr   = "127.0.1.2"
+client_addr = "127.0.1.2"
+retry_join  = ["127.0.1.1", "127.0.1.2", "127.0.1.3"]
+
+bootstrap_expect = 3
