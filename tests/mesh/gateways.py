@@ -168,6 +168,35 @@ def mesh_gateways_remote(one: Datacenter, two: Datacenter) -> None:
 
 
 @case(datacenters=2)
+def mesh_gateways_behind_one_address(one: Datacenter, two: Datacenter) -> None:
+    far_gateway(two)
+    wan = two.get("/v1/agent/service/gateway-two")["TaggedAddresses"]["wan"]
+    # Two more gateways have its WAN address, as behind a load balancer. They are critical, and sort before and after it.
+    for name in ("a", "z"):
+        twin = {"Kind": "mesh-gateway", "Name": name, "Port": free_port(), "TaggedAddresses": {"wan": wan}, "Check": {"TTL": "1h"}}
+        two.put("/v1/agent/service/register", twin)
+    two.service("s2")
+    one.until(
+        "dc1 knows all gateways of dc2",
+        lambda: (one.get("/v1/internal/federation-states/mesh-gateways") or {}).get("dc2", []),
+        lambda gateways: len(gateways) == 3,
+    )
+    at = f"127.0.0.1:{free_port()}"
+    gateway = [str(one.programs.praetor), "connect", "gateway", "-mesh", "-register", "-address", at, "-wan-address", at]
+    one.run("gateway-one", gateway, {"CONSUL_HTTP_ADDR": f"127.0.0.1:{one.http}"})
+    ports = {mode: free_port() for mode in ("local", "remote")}
+    for mode, port in ports.items():
+        one.service(mode, upstream("s2", port, Datacenter="dc2", MeshGateway={"Mode": mode}))
+        one.reaches(port, "s2")
+    two.put("/v1/agent/service/maintenance/gateway-two?enable=true")
+    for port in ports.values():
+        one.ends(port, 0)
+    two.put("/v1/agent/check/pass/service:z")
+    for port in ports.values():
+        one.reaches(port, "s2")
+
+
+@case(datacenters=2)
 def ingress_through_mesh_gateways(one: Datacenter, two: Datacenter) -> None:
     ports = free_port(), free_port()
     for dc in (one, two):

@@ -8,7 +8,11 @@ use crate::{
     resources::{Resources, Style},
 };
 use proxy_plan::{Address, Cluster, Discovery, Endpoints, Group};
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, HashMap},
+    net::IpAddr,
+};
 use types::record::{CheckServiceNode, status};
 
 /// Maximum weight of an instance.
@@ -37,6 +41,12 @@ impl Endpoint {
     /// Creates an endpoint outside the catalog, which is always considered healthy.
     pub(crate) fn fixed(address: String, port: i64) -> Self {
         Self { address, port, healthy: true, weight: 1, rank: Rank::default() }
+    }
+
+    /// Orders the endpoints of one address: healthy ones first, then by priority, then the larger locality share.
+    fn precedence(&self) -> impl Ord {
+        let Rank { priority, share } = &self.rank;
+        (!self.healthy, *priority, Reverse(share.as_ref().map(|(pattern, weight)| (*weight, pattern))))
     }
 }
 
@@ -145,12 +155,30 @@ pub(crate) fn add(
     endpoints.into_iter().for_each(|endpoints| out.add_endpoints(endpoints));
 }
 
-/// Groups endpoints by rank, skipping endpoints without a valid port.
+/// Merges endpoints that share an address, such as gateways behind a load balancer, because a proxy would keep only the first. The
+/// endpoint with the highest precedence stands for the address, and gains the weights of its equals.
+fn merged(endpoints: &[Endpoint]) -> Vec<(&Endpoint, i64)> {
+    let mut merged = Vec::with_capacity(endpoints.len());
+    let mut positions = HashMap::with_capacity(endpoints.len());
+    for e in endpoints {
+        let host = e.address.parse::<IpAddr>().map_err(|_name| e.address.to_ascii_lowercase());
+        let at = *positions.entry((host, e.port)).or_insert(merged.len());
+        match merged.get_mut(at) {
+            None => merged.push((e, e.weight)),
+            Some(best) if e.precedence() < best.0.precedence() => *best = (e, e.weight),
+            Some((best, weight)) if e.precedence() == best.precedence() => *weight += e.weight,
+            Some(_) => {}
+        }
+    }
+    merged
+}
+
+/// Groups endpoints by rank, with each address once. Skips endpoints without a valid port.
 pub(crate) fn groups(endpoints: &[Endpoint]) -> Vec<Group> {
     let mut by_rank = BTreeMap::<&Rank, Vec<proxy_plan::Endpoint>>::new();
-    for e in endpoints {
+    for (e, weight) in merged(endpoints) {
         let Ok(port) = e.port.try_into() else { continue };
-        let (host, healthy, weight) = (e.address.as_str().into(), e.healthy, clamped(e.weight));
+        let (host, healthy, weight) = (e.address.as_str().into(), e.healthy, clamped(weight));
         by_rank.entry(&e.rank).or_default().push(proxy_plan::Endpoint { host, port, healthy, weight });
     }
     // Renumber the priorities, because the proxy requires them to start at 0 and have no gaps.
@@ -163,15 +191,4 @@ pub(crate) fn groups(endpoints: &[Endpoint]) -> Vec<Group> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_endpoint_without_a_valid_port_is_left_out() {
-        let found = [("10.0.0.1", 80), ("10.0.0.2", 65_536), ("a.example", -1)];
-        let found = found.map(|(host, port)| Endpoint::fixed(host.into(), port)).into();
-        let endpoints = discover(&mut Cluster::default(), Some(found), Resolve::ALL).unwrap();
-        let hosts: Vec<_> = endpoints.groups.iter().flat_map(|g| &g.endpoints).map(|e| &e.host).collect();
-        assert_eq!(hosts, ["10.0.0.1"]);
-    }
-}
+mod tests;

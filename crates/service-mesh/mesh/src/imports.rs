@@ -5,7 +5,7 @@ use crate::{
     input::{Inputs, peer_health},
     peers::{self, Peer},
 };
-use std::{collections::BTreeSet, net::IpAddr};
+use std::net::IpAddr;
 use types::{
     PeerName, Str, Tenancy,
     peering::PeerMeta,
@@ -61,14 +61,11 @@ fn usable(mut meta: PeerMeta, peer: &Peer) -> Option<PeerMeta> {
     (!meta.sni.is_empty() && !meta.spiffe_ids.is_empty()).then_some(meta)
 }
 
-/// Drops a peer's duplicate endpoints, and any endpoint that Envoy would reject.
+/// Drops those of a peer's endpoints that Envoy would reject, and sorts the others.
 pub(crate) fn dialable(mut all: Vec<Endpoint>) -> Vec<Endpoint> {
-    // Among duplicate addresses, the unhealthy endpoint wins.
-    all.sort_by_key(|endpoint| endpoint.healthy);
-    let mut seen = BTreeSet::new();
     all.retain(|Endpoint { address, port, .. }| {
         let valid = address.parse::<IpAddr>().is_ok() || peers::is_host_name(address);
-        valid && (1..=65_535).contains(port) && seen.insert((address.clone(), *port))
+        valid && (1..=65_535).contains(port)
     });
     all.sort_by(|a, b| (&a.address, a.port).cmp(&(&b.address, b.port)));
     all

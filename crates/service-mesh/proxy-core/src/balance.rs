@@ -6,7 +6,7 @@
 use crate::eject::{self, Ejections, Observation};
 use proxy_plan::{Balancer as Policy, Cluster, Ejection, Ppm, WarmUp, defaults};
 use rand::{Rng as _, RngCore};
-use std::{collections::HashMap, hash::Hasher as _, time::Duration};
+use std::{cmp::Reverse, collections::HashMap, hash::Hasher as _, time::Duration};
 
 /// How often the weights of warming endpoints are raised.
 const WARM_UP_STEP: Duration = Duration::from_millis(100);
@@ -17,6 +17,10 @@ pub trait Host {
     fn key(&self) -> u64;
     /// Returns the number of requests and TCP connections in flight.
     fn active(&self) -> u64;
+    /// Returns the host name that resolved to the address, if any.
+    fn hostname(&self) -> Option<&str> {
+        None
+    }
 }
 
 impl<H: Host> Host for std::sync::Arc<H> {
@@ -25,6 +29,9 @@ impl<H: Host> Host for std::sync::Arc<H> {
     }
     fn active(&self) -> u64 {
         H::active(self)
+    }
+    fn hostname(&self) -> Option<&str> {
+        H::hostname(self)
     }
 }
 
@@ -56,6 +63,31 @@ pub struct Placement {
     pub priority: u32,
     /// The index and weight of the endpoint's locality group.
     pub share: Option<(u32, u32)>,
+}
+
+impl Placement {
+    /// Orders the endpoints of one address: healthy ones first, then by priority, then the larger locality share.
+    fn precedence(self) -> impl Ord {
+        (!self.healthy, self.priority, Reverse(self.share.map(|(group, weight)| (weight, group))))
+    }
+}
+
+/// Merges endpoints that share an address, by the agent's rule. The agent cannot do it for host names that resolve to one address, and
+/// agents before 0.4.0 do not merge at all.
+fn merged<H: Host>(endpoints: impl IntoIterator<Item = (H, Placement)>) -> Vec<(H, Placement)> {
+    let (mut merged, mut positions) = (Vec::new(), HashMap::new());
+    for (host, new) in endpoints {
+        let at = *positions.entry(host.key()).or_insert(merged.len());
+        match merged.get_mut(at) {
+            None => merged.push((host, new)),
+            Some(best) if new.precedence() < best.1.precedence() => *best = (host, new),
+            Some((_, best)) if new.precedence() == best.precedence() => {
+                best.weight = best.weight.saturating_add(new.weight);
+            }
+            Some(_) => {}
+        }
+    }
+    merged
 }
 
 /// An endpoint in the load balancer, with its runtime state.
@@ -128,15 +160,16 @@ impl<H: Host> Balancer<H> {
         &self.members
     }
 
-    /// Replaces the endpoints. Existing endpoints keep their state, and duplicate keys are ignored.
+    /// Replaces the endpoints. Existing endpoints keep their state, and those that share an address become one.
     pub fn replace(&mut self, endpoints: impl IntoIterator<Item = (H, Placement)>, now: Duration) {
         let mut known: HashMap<_, _> =
-            self.members.drain(..).map(|member| (member.host.key(), Some(member))).collect();
-        for (host, placement) in endpoints {
-            let (host, healthy_since, ejections) = match known.insert(host.key(), None) {
-                Some(None) => continue,
-                Some(Some(old)) => {
-                    (old.host, if old.placement.healthy { old.healthy_since } else { now }, old.ejections)
+            self.members.drain(..).map(|member| (member.host.key(), member)).collect();
+        for (host, placement) in merged(endpoints) {
+            let (host, healthy_since, ejections) = match known.remove(&host.key()) {
+                Some(old) => {
+                    // The host name can become a request's `Host`, so it must be that of the endpoint that now stands for the address.
+                    let host = if old.host.hostname() == host.hostname() { old.host } else { host };
+                    (host, if old.placement.healthy { old.healthy_since } else { now }, old.ejections)
                 }
                 None => (host, now, Ejections::default()),
             };
@@ -387,7 +420,7 @@ mod tests {
             )),
             [true, false]
         );
-        two.replace([(0, PLAIN), (1, PLAIN), (1, PLAIN)], Duration::ZERO);
+        two.replace([(0, PLAIN), (1, DOWN), (1, PLAIN)], Duration::ZERO);
         assert_eq!([29, 30].map(|second| tenths(&mut two, json!({}), second)), [[0, 10], [5, 5]]);
     }
 
@@ -439,6 +472,35 @@ mod tests {
                 let avoid = &Vec::from_iter((0..count).filter(|host| *host != live).map(|host| host.key()));
                 let chosen = all.choose(&cluster, Criteria { hash: None, avoid }, Duration::ZERO, &mut rng()).copied();
                 proptest::prop_assert_eq!(chosen.or(all.last_resort(&cluster, avoid).copied()), Some(live));
+            }
+        }
+
+        #[test]
+        fn sharing_an_address_moves_no_traffic_to_another(
+            updates in proptest::collection::vec(
+                proptest::collection::vec((0..3_usize, proptest::bool::ANY, 1..4_u32, 0..3_u32), 0..7),
+                1..3,
+            ),
+        ) {
+            let (mut all, cluster) = (Balancer::default(), Cluster { panic_percent: Some(0), ..Cluster::default() });
+            for update in updates {
+                let endpoints: Vec<_> = update
+                    .into_iter()
+                    .map(|(host, healthy, weight, priority)| (host, Placement { healthy, weight, priority, share: None }))
+                    .collect();
+                let healthy = || endpoints.iter().filter(|(_, at)| at.healthy);
+                let nearest = healthy().map(|(_, at)| at.priority).min();
+                let mut expected = [0.0; 3];
+                for (host, at) in healthy().filter(|(_, at)| Some(at.priority) == nearest) {
+                    expected[*host] += f64::from(at.weight);
+                }
+                all.replace(endpoints.iter().copied(), Duration::ZERO);
+                all.refresh(&cluster, Duration::ZERO, &[]);
+                let (mut weights, mut before) = ([0.0; 3], 0.0);
+                for (at, sum) in &all.candidates {
+                    weights[all.members[*at].host] = sum - std::mem::replace(&mut before, *sum);
+                }
+                proptest::prop_assert_eq!(weights, expected);
             }
         }
     }

@@ -13,7 +13,7 @@ use types::{
     entry::{ConfigEntry, EntryKind},
     peering::{Export, ImportedService, PeerMeta, Peering, PeeringQuery, PeeringRows, TrustBundle},
     query::{ChainParts, GatewayService, Query, QueryResult, VirtualAddresses},
-    record::{CheckServiceNode, Node, NodeService, ServiceKind},
+    record::{CheckServiceNode, FederationState, Node, NodeService, ServiceKind},
 };
 
 #[derive(Default)]
@@ -32,6 +32,10 @@ pub(crate) struct World {
     /// The services that have a virtual IP, assigned in order from `240.0.0.1`.
     pub(crate) virtual_services: Vec<&'static str>,
     pub(crate) rows: Vec<CheckServiceNode>,
+    /// The mesh gateways of other datacenters.
+    pub(crate) states: Vec<Arc<FederationState>>,
+    /// The metadata of the proxy's registration.
+    pub(crate) meta: Json,
 }
 
 fn instance(service: &Json) -> NodeService {
@@ -87,7 +91,9 @@ impl World {
     }
 
     pub(crate) fn configure(&self, kind: &str, proxy: Json) -> Configured {
-        let given = instance(&json!({ "Service": "p", "Kind": kind, "Port": 21000, "Proxy": proxy }));
+        let given = instance(
+            &json!({ "Service": "p", "Kind": kind, "Port": 21000, "Meta": self.meta, "Proxy": proxy }),
+        );
         let agent = AgentContext {
             datacenter: "dc1".into(),
             default_allow: self.default_allow,
@@ -191,7 +197,7 @@ impl World {
             Query::Services { .. } => QueryResult::Services(
                 self.virtual_services.iter().map(|name| (Str::new(name), Vec::new())).collect(),
             ),
-            Query::MeshGateways => QueryResult::FederationStates(Vec::new()),
+            Query::MeshGateways => QueryResult::FederationStates(self.states.clone()),
             Query::Namespaces { .. } => QueryResult::Namespaces(Vec::new()),
             _ => return None,
         })

@@ -75,6 +75,8 @@ pub(super) struct Members {
     pub(super) probed: BTreeSet<u64>,
     /// The endpoint groups received from the agent.
     groups: Option<Vec<Group>>,
+    /// The addresses of the endpoints' host names. The balancer keeps only one name for each address.
+    names: dns::Known,
     /// The endpoints in use in an original-destination cluster, by the address that the client dialed.
     dialed: BTreeMap<SocketAddr, Arc<Host>>,
 }
@@ -113,7 +115,7 @@ impl Cluster {
             }
             Discovery::Dns { groups, .. } => {
                 // Reuse the known addresses, so that health changes apply without waiting for DNS.
-                let known = cluster.addresses_by_name();
+                let known = cluster.members.lock().names.clone();
                 cluster.replace_endpoints(groups, common.now(), |endpoint| dns::addresses(endpoint, &known));
                 common.spawn("dns", dns::follow(common.clone(), Arc::downgrade(&cluster), known));
             }
@@ -134,16 +136,6 @@ impl Cluster {
         }
     }
 
-    fn addresses_by_name(&self) -> dns::Known {
-        let mut known = dns::Known::new();
-        for host in self.members.lock().balancer.members().iter().map(|member| &member.host) {
-            if let (Some(name), Address::Tcp(ip, _)) = (&host.hostname, &host.address) {
-                known.entry(name.clone()).or_default().insert(ip.clone());
-            }
-        }
-        known
-    }
-
     pub(crate) fn set_endpoints(&self, groups: Vec<Group>, now: Duration) {
         if self.plan.discovery == Discovery::Catalog {
             self.replace_endpoints(&groups, now, |endpoint| vec![endpoint.host.clone()]);
@@ -158,7 +150,7 @@ impl Cluster {
         now: Duration,
         addresses: impl Fn(&Endpoint) -> Vec<Str>,
     ) {
-        let mut hosts = Vec::new();
+        let (mut hosts, mut names) = (Vec::new(), dns::Known::new());
         for (number, group) in (0..).zip(groups) {
             let share = group.share.as_ref().map(|(_, weight)| (number, *weight));
             for endpoint @ Endpoint { healthy, weight, .. } in &group.endpoints {
@@ -166,11 +158,16 @@ impl Cluster {
                     Placement { healthy: *healthy, weight: *weight, priority: group.priority, share };
                 hosts.extend(addresses(endpoint).into_iter().map(|ip| {
                     let hostname = (ip != endpoint.host).then(|| endpoint.host.clone());
+                    if let Some(name) = &hostname {
+                        names.entry(name.clone()).or_default().insert(ip.clone());
+                    }
                     (Host::new(Address::Tcp(ip, endpoint.port), hostname), placement)
                 }));
             }
         }
-        self.members.lock().balancer.replace(hosts, now);
+        let mut members = self.members.lock();
+        members.names = names;
+        members.balancer.replace(hosts, now);
     }
 
     pub(crate) fn endpoints(&self) -> Option<Endpoints> {

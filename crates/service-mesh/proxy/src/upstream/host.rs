@@ -40,6 +40,9 @@ impl balance::Host for Host {
     fn active(&self) -> u64 {
         self.load.active.get()
     }
+    fn hostname(&self) -> Option<&str> {
+        self.hostname.as_deref()
+    }
 }
 
 impl Host {

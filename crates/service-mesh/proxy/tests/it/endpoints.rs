@@ -15,7 +15,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Resolves `hN` to 127.0.0.N after N seconds.
+/// Resolves `hN`, with any first letter, to 127.0.0.N after N seconds.
 struct SlowDns;
 
 impl Network for SlowDns {
@@ -46,6 +46,26 @@ async fn a_slow_name_delays_no_other() {
     for (seconds, hosts) in [(2, 1), (2, 2), (97, 3)] {
         sleep(Duration::from_secs(seconds)).await;
         assert_eq!(rig.proxy.hosts().len(), hosts);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_address_with_two_names_follows_the_healthy_one() {
+    let rig = Rig::on(SlowDns);
+    let with = |healthy: &str| {
+        let endpoints = ["a1", "b1"]
+            .map(|host| json!({ "host": host, "port": 1, "healthy": host == healthy, "weight": 1 }));
+        let discovery =
+            json!({ "Dns": { "groups": [{ "endpoints": endpoints }], "all": true, "background": true } });
+        json!([{ "Cluster": { "name": "app", "discovery": discovery } }])
+    };
+    rig.apply(with("a1")).await;
+    sleep(Duration::from_secs(2)).await;
+    // No time passes, so each change takes effect without a new lookup.
+    for name in ["b1", "a1", "b1"] {
+        rig.apply(with(name)).await;
+        let hosts: Vec<_> = rig.proxy.hosts().into_iter().map(|host| (host.hostname, host.healthy)).collect();
+        assert_eq!(hosts, [(Some(name.into()), true)]);
     }
 }
 

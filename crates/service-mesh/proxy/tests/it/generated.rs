@@ -1,5 +1,5 @@
 //! Fuzz tests with generated and corrupted HTTP/1 byte streams. Whatever a client sends, the application must receive only unambiguously
-//! framed requests that the access rules allow. `PRAETOR_PROXY_STREAMS` sets the number of streams, and `PRAETOR_SIM_FIRST_SEED` the seed.
+//! framed requests that the access rules allow. `PRAETOR_PROXY_STREAMS` sets the number of streams, and `PRAETOR_SEED` the seed.
 
 use crate::rig::{Rig, TIMEOUT, forwarding};
 use parking_lot::Mutex;
@@ -120,8 +120,7 @@ async fn strict_request(stream: &mut BufReader<UnixStream>) -> Option<Result<(),
 #[tokio::test]
 async fn no_byte_stream_gets_a_request_past_the_rules() {
     let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
-    let (rig, seed, streams) =
-        (Rig::new(), number("PRAETOR_SIM_FIRST_SEED", 0), number("PRAETOR_PROXY_STREAMS", 1500));
+    let (rig, seed, streams) = (Rig::new(), number("PRAETOR_SEED", 1), number("PRAETOR_PROXY_STREAMS", 1500));
     let admin = json!({ "when": { "Path": { "Prefix": ["/admin", true] } }, "allow": false });
     let rule = json!({ "source": "Plaintext", "decision": { "Conditional": { "permissions": [admin] } } });
     let mut chain = forwarding(json!({ "to": { "Cluster": "app" } }));
