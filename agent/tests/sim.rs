@@ -16,6 +16,8 @@ compile_error!(
 
 #[path = "sim/check.rs"]
 mod check;
+#[path = "sim/expiry.rs"]
+mod expiry;
 #[path = "sim/healing.rs"]
 mod healing;
 #[path = "sim/history.rs"]
@@ -54,6 +56,7 @@ type Script = fn(u64) -> LocalBoxFuture<'static, History>;
 
 const FAULTS: Script = |seed| Box::pin(history::of_faults(seed));
 const MOVES: Script = |seed| Box::pin(history::of_moves(seed));
+const EXPIRY: Script = |seed| Box::pin(history::of_expiry(seed));
 
 fn history(script: Script, seed: u64) -> History {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -134,6 +137,11 @@ fn a_deliberate_bug_is_caught() {
 #[test]
 fn servers_return_at_new_addresses() {
     sweep(MOVES);
+}
+
+#[test]
+fn tokens_and_versions_are_deleted_when_they_expire() {
+    sweep(EXPIRY);
 }
 
 #[test]

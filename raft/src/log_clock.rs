@@ -14,10 +14,7 @@ use parking_lot::Mutex;
 use runtime::WallClock;
 use std::sync::Arc;
 use tokio::time::Instant;
-use types::{
-    acl::AclCommand,
-    command::{Command, Proposal},
-};
+use types::command::{Command, Proposal};
 
 /// At startup, the log clock searches this many log entries before the snapshot for a timestamp to resume from.
 const SEARCH_ENTRIES: u64 = 64;
@@ -106,15 +103,7 @@ impl LogClock {
 
     /// The timestamp to put on the log entry for `command`. `now` comes from [`Self::lead`].
     pub(crate) fn stamp(&self, command: &Command, now: u64) -> u64 {
-        match command {
-            // Expire tokens by the earlier of the two clocks,
-            // so that a forward jump of the wall clock does not delete tokens that are still valid.
-            Command::Acl(acl) if matches!(**acl, AclCommand::TokensExpire { .. }) => {
-                now.min(self.wall.unix_ms())
-            }
-            _ if has_wall_time(command) => self.wall.unix_ms(),
-            _ => now,
-        }
+        if has_wall_time(command) { self.wall.unix_ms() } else { now }
     }
 }
 
@@ -123,6 +112,7 @@ mod tests {
     use super::*;
     use runtime::TestClock;
     use std::time::Duration;
+    use types::acl::AclCommand;
 
     const HOUR: u64 = 3_600_000;
 
@@ -152,11 +142,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn tokens_get_wall_time_but_are_deleted_only_when_both_clocks_agree() {
+    async fn tokens_get_wall_time_however_far_the_log_clock_is_behind() {
         let clock = after_an_entry(6 * HOUR).await;
         let stamp = |command| clock.stamp(&Command::Acl(Box::new(command)), 5 * HOUR);
         assert_eq!(stamp(AclCommand::TokenDelete { accessor: "a".into() }), 6 * HOUR);
-        assert_eq!(stamp(AclCommand::TokensExpire { accessors: Vec::new() }), 5 * HOUR);
+        assert_eq!(stamp(AclCommand::TokensExpire { accessors: Vec::new() }), 6 * HOUR);
         assert_eq!(clock.stamp(&Command::Noop, 5 * HOUR), 5 * HOUR);
     }
 }

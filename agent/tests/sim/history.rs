@@ -2,6 +2,7 @@
 
 use crate::{
     check::{Mark, Marks},
+    expiry,
     healing::{self, await_that, heal},
     host::PRIMARY,
     load::{self, Application},
@@ -58,6 +59,21 @@ pub async fn of_moves(seed: u64) -> History {
     let (world, _logging) = World::new(seed, Shape { has_acls: seed.is_multiple_of(3), ..Shape::plain() });
     heal(&world).await;
     situations::new_addresses(&world, &mut RngSeed::fixed(seed).fork("events")).await;
+    end(&world).await
+}
+
+/// Runs a simulation without workload, in which tokens and versions of keys expire around outages and clock steps.
+pub async fn of_expiry(seed: u64) -> History {
+    let mut rng = RngSeed::fixed(seed).fork("events");
+    let shape = Shape {
+        servers: if rng.random() { 1 } else { 3 },
+        secondary_servers: rng.random_range(0..2),
+        has_acls: true,
+        ..Shape::plain()
+    };
+    let (world, _logging) = World::new(seed, shape);
+    heal(&world).await;
+    expiry::on_time(&world, &mut rng).await;
     end(&world).await
 }
 

@@ -173,7 +173,7 @@ impl Nemesis {
                 hosts.iter().for_each(|at| world.net.exhaust(world.ip(*at), false));
             }
             Kind::Damage => self.damage(datacenter, server).await,
-            Kind::Restore => self.restore().await,
+            Kind::Restore => restore(&world).await,
             Kind::Recovery | Kind::NewServers | Kind::LiveDamage => unreachable!("they take their own turns"),
         }
     }
@@ -380,30 +380,29 @@ impl Nemesis {
         }
         self.wait(5000).await;
     }
+}
 
-    /// Backs up the primary datacenter and restores it while the workload is paused, so no acknowledged write may be lost.
-    async fn restore(&mut self) {
-        let world = self.world.clone();
-        let Ok(_paused) = timeout(Duration::from_secs(3), world.load.write()).await else { return };
-        let Some(leader) = world.leader(PRIMARY) else { return };
-        if leader.read_point().await.is_err() {
+/// Backs up the primary datacenter and restores it while the workload is paused, so no acknowledged write may be lost.
+pub async fn restore(world: &World) {
+    let Ok(_paused) = timeout(Duration::from_secs(3), world.load.write()).await else { return };
+    let Some(leader) = world.leader(PRIMARY) else { return };
+    if leader.read_point().await.is_err() {
+        return;
+    }
+    world.note("restore");
+    let id = types::Str::from(format!("restore {}", world.since.elapsed().as_millis()));
+    let mut chunks = 0;
+    for data in catalog::snapshot::Writer::new((*leader.state()).clone()).collect::<Vec<_>>() {
+        if leader
+            .propose(Command::RestoreChunk { id: id.clone(), at: chunks, data: data.into() })
+            .await
+            .is_err()
+        {
             return;
         }
-        world.note("restore");
-        let id = types::Str::from(format!("restore {}", world.since.elapsed().as_millis()));
-        let mut chunks = 0;
-        for data in catalog::snapshot::Writer::new((*leader.state()).clone()).collect::<Vec<_>>() {
-            if leader
-                .propose(Command::RestoreChunk { id: id.clone(), at: chunks, data: data.into() })
-                .await
-                .is_err()
-            {
-                return;
-            }
-            chunks += 1;
-        }
-        if let Ok((_, CommandResponse::Ok)) = leader.propose(Command::RestoreCommit { id, chunks }).await {
-            world.journal.mark(Mark::Restored);
-        }
+        chunks += 1;
+    }
+    if let Ok((_, CommandResponse::Ok)) = leader.propose(Command::RestoreCommit { id, chunks }).await {
+        world.journal.mark(Mark::Restored);
     }
 }

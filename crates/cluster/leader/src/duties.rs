@@ -12,6 +12,7 @@ pub(crate) mod tombstones;
 
 use crate::{
     config::LeaderConfig,
+    deletion_clock::DeletionClock,
     members::Members,
     membership::{Membership, ServerId},
     orphans::Orphans,
@@ -55,6 +56,7 @@ pub(crate) struct Duties<'a, R> {
     pub members: &'a dyn Members,
     pub membership: &'a dyn Membership,
     pub clock: &'a dyn WallClock,
+    pub deletion_clock: &'a mut DeletionClock,
     pub rng: &'a mut R,
     pub memory: &'a Memory,
     pub readiness: &'a Readiness,

@@ -13,6 +13,7 @@ mod authority;
 mod autopilot;
 mod claims;
 mod config;
+mod deletion_clock;
 mod duties;
 mod expiry;
 mod members;

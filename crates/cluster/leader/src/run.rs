@@ -2,6 +2,7 @@
 
 use crate::{
     config::LeaderConfig,
+    deletion_clock::DeletionClock,
     duties::{
         Duties, Halt,
         checkers::{CHECKERS_INTERVAL, Silence},
@@ -89,6 +90,7 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
         (deps.membership, deps.renewals, deps.clock, deps.seed, deps.tasks);
     let (steady, memory, readiness) = (deps.steady, deps.memory, deps.readiness);
     let mut led = None;
+    let mut deletion_clock = DeletionClock::new(clock.clone());
     let stop = tasks.shutdown().clone();
     let mut rng = seed.fork("leader");
     loop {
@@ -109,6 +111,7 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
                 members: members.as_ref(),
                 membership: membership.as_ref(),
                 clock: clock.as_ref(),
+                deletion_clock: &mut deletion_clock,
                 rng: &mut rng,
                 memory: &memory,
                 readiness: &readiness,

@@ -14,7 +14,7 @@ pub(crate) const HISTORY_INTERVAL: Duration = Duration::from_secs(5);
 impl<R> Duties<'_, R> {
     /// Removes expired versions from the KV history. Proposes a Raft write only if a version has expired.
     pub(crate) async fn expire_history(&mut self) -> Result<(), Halt> {
-        let now_ms = self.clock.unix_ms();
+        let now_ms = self.deletion_clock.now_ms();
         if let QueryResult::KvHistory(HistoryRows::Prefixes(prefixes)) =
             self.read(Query::KvHistory(HistoryQuery::Prefixes(None))).await?
             && prefixes.iter().filter_map(|prefix| prefix.next_expiry_ms).any(|at| at <= now_ms)

@@ -11,6 +11,8 @@ use types::{
 };
 
 pub(crate) const TOKENS_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of tokens that one pass deletes. It bounds the log entry after a long outage.
+const EXPIRED_MAX: usize = 4096;
 
 impl<R: RngCore> Duties<'_, R> {
     /// Stores the secret that authenticates servers to each other, and the initial tokens. The write is rejected while a server
@@ -59,9 +61,10 @@ impl<R: RngCore> Duties<'_, R> {
     /// Deletes expired tokens. They are already rejected from the moment they expire.
     pub(crate) async fn reap_tokens(&mut self) -> Result<(), Halt> {
         self.initialize_acls().await?;
-        let now_ms = self.clock.unix_ms();
+        let now_ms = self.deletion_clock.now_ms();
         match self.read(Query::Acl(AclQuery::Expired { now_ms })).await? {
-            QueryResult::Acl(AclAnswer::Expired(accessors)) if !accessors.is_empty() => {
+            QueryResult::Acl(AclAnswer::Expired(mut accessors)) if !accessors.is_empty() => {
+                accessors.truncate(EXPIRED_MAX);
                 let expired = AclCommand::TokensExpire { accessors };
                 self.write(Command::Acl(Box::new(expired))).await.map(|_| ())
             }
