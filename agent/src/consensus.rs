@@ -302,7 +302,7 @@ impl Consensus for RaftConsensus {
                     name: s.peer.name.clone(),
                     address: self.addresses.of(s.id.0).unwrap_or(s.peer.addr),
                     leader: leader == Some(s.id),
-                    voter: s.voter,
+                    voter: self.raft.has_committed_vote(s),
                     last_index: if s.id.0 == self.own_id {
                         status.last_log
                     } else {
@@ -357,7 +357,12 @@ impl leader::Membership for RaftConsensus {
             .membership()
             .servers
             .iter()
-            .map(|s| leader::RaftServer { id: s.id.0, addr: s.peer.addr, voter: s.voter })
+            .map(|s| leader::RaftServer {
+                id: s.id.0,
+                name: s.peer.name.clone(),
+                addr: s.peer.addr,
+                voter: self.raft.has_committed_vote(s),
+            })
             .collect()
     }
     fn health(&self, id: u128) -> Option<leader::ServerHealth> {
@@ -376,10 +381,13 @@ impl leader::Membership for RaftConsensus {
             is_detached: progress.is_detached,
         })
     }
-    fn add_learner(&self, id: u128, addr: SocketAddr) -> BoxFuture<'_, Result<(), MembershipError>> {
+    fn add_learner(
+        &self,
+        id: u128,
+        name: Str,
+        addr: SocketAddr,
+    ) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
-            let name =
-                self.raft.membership().get(ServerId(id)).map_or_else(Str::default, |s| s.peer.name.clone());
             self.raft.add_learner(ServerId(id), raft::Peer { name, addr }).await.map_err(membership_error)
         })
     }

@@ -32,6 +32,8 @@ mod load;
 mod nemesis;
 #[path = "sim/net.rs"]
 mod net;
+#[path = "sim/replacements.rs"]
+mod replacements;
 #[path = "sim/shape.rs"]
 mod shape;
 #[path = "sim/situations.rs"]
@@ -56,6 +58,7 @@ type Script = fn(u64) -> LocalBoxFuture<'static, History>;
 
 const FAULTS: Script = |seed| Box::pin(history::of_faults(seed));
 const MOVES: Script = |seed| Box::pin(history::of_moves(seed));
+const REPLACEMENTS: Script = |seed| Box::pin(history::of_replacements(seed));
 const EXPIRY: Script = |seed| Box::pin(history::of_expiry(seed));
 
 fn history(script: Script, seed: u64) -> History {
@@ -137,6 +140,11 @@ fn a_deliberate_bug_is_caught() {
 #[test]
 fn servers_return_at_new_addresses() {
     sweep(MOVES);
+}
+
+#[test]
+fn a_replacement_that_votes_has_restored_the_failure_tolerance() {
+    sweep(REPLACEMENTS);
 }
 
 #[test]

@@ -378,6 +378,14 @@ impl RaftHandle {
         self.status.borrow().membership.clone()
     }
 
+    /// Whether `server` is a voter, and its promotion is complete. Until the last step of a promotion is committed, an election may still
+    /// need a majority of the earlier voters, so the new one does not raise the failure tolerance.
+    pub fn has_committed_vote(&self, server: &crate::Server) -> bool {
+        let metrics = self.shared.server_metrics.borrow_watched();
+        let committed = metrics.committed_membership_config.get_joint_config();
+        server.voter && committed.iter().all(|voters| voters.contains(&server.id))
+    }
+
     /// Adds a server that receives the log without voting, or changes name and address of a member. A new server must
     /// answer, and hold no other cluster's log.
     ///

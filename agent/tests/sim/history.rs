@@ -7,6 +7,7 @@ use crate::{
     host::PRIMARY,
     load::{self, Application},
     nemesis::{Nemesis, Turns},
+    replacements,
     shape::{Kind, Shape},
     situations,
     world::World,
@@ -59,6 +60,21 @@ pub async fn of_moves(seed: u64) -> History {
     let (world, _logging) = World::new(seed, Shape { has_acls: seed.is_multiple_of(3), ..Shape::plain() });
     heal(&world).await;
     situations::new_addresses(&world, &mut RngSeed::fixed(seed).fork("events")).await;
+    end(&world).await
+}
+
+/// Runs a simulation without workload, in which servers are replaced one after another.
+pub async fn of_replacements(seed: u64) -> History {
+    let mut rng = RngSeed::fixed(seed).fork("events");
+    let shape = Shape {
+        servers: if rng.random_bool(0.2) { 5 } else { 3 },
+        multiplier: if rng.random() { 1 } else { 5 },
+        keeps_expect: rng.random(),
+        ..Shape::plain()
+    };
+    let (world, _logging) = World::new(seed, shape);
+    heal(&world).await;
+    replacements::in_every_way(&world, &mut rng).await;
     end(&world).await
 }
 

@@ -66,6 +66,8 @@ pub struct Host {
     pub expect: usize,
     /// The host's version for automated upgrades.
     pub version: u32,
+    /// The host's redundancy zone, which it shares only with its replacements.
+    pub zone: usize,
     /// The index that [`ip`] maps to the host's current address.
     pub address_index: usize,
     pub clock: Arc<HostClock>,
@@ -97,6 +99,7 @@ impl Host {
             is_server: expect.is_some(),
             expect: expect.unwrap_or(0),
             version: 1,
+            zone: address_index,
             address_index,
             clock: HostClock::new(since),
             files: MemFiles::new(),
@@ -110,7 +113,7 @@ impl Host {
 
     /// The host-specific settings. `lan` and `wan` are the addresses to join.
     pub fn settings(&self, shape: &Shape, lan: &[String], wan: &[String]) -> String {
-        let Self { name, id, datacenter, expect, version, .. } = self;
+        let Self { name, id, datacenter, expect, version, zone, .. } = self;
         let mut text = format!(
             r#"
             node_name = "{name}"
@@ -125,7 +128,7 @@ impl Host {
                 r#"
                 server = true
                 bootstrap_expect = {expect}
-                node_meta {{ version = "{version}" }}
+                node_meta {{ version = "{version}"  zone = "{zone}" }}
                 raft_snapshot_threshold = {}
                 raft_snapshot_interval = "1s"
                 raft_trailing_logs = 20

@@ -3,6 +3,7 @@
 use crate::{
     membership::{RaftServer, ServerHealth, ServerId},
     stability::Stability,
+    succession::{Contacts, Precondition},
     upgrade::{self, Version},
     zones,
 };
@@ -96,7 +97,7 @@ pub struct MembershipView<'a> {
     pub datacenter: &'a DatacenterName,
     /// The autopilot configuration.
     pub config: &'a AutopilotConfig,
-    /// While there are fewer voters than this, a healthy server is promoted without waiting for the stabilization time.
+    /// While fewer voters than this remain, a healthy server is promoted without waiting for the stabilization time.
     pub bootstrap_expect: u32,
     /// Node metadata of the servers, by name. Only used if `config` sets a zone or version tag.
     pub metadata: &'a BTreeMap<Str, BTreeMap<Str, Str>>,
@@ -176,17 +177,53 @@ pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now
             actions.push(Action::AddLearner(id, seen.addr));
         }
     }
-    let Votes { plan: votes, held_back, .. } = votes(view, &gossip, stability, now_ms);
+    let Votes { plan: votes, held_back, contacts, .. } = votes(view, &gossip, stability, now_ms);
     for id in held_back {
         stability.mark_held_back(id);
     }
-    actions.extend(votes.promote.iter().map(|id| Action::Promote(*id)));
-    let last = removal(view, &gossip, stability, now_ms).or_else(|| {
-        // Never demote in the same pass as a promotion: the replacement must be a voter first.
-        votes.promote.is_empty().then(|| demotion(view, &gossip, &votes.surplus)).flatten()
-    });
-    actions.extend(last.or(votes.successor.map(Action::Transfer)));
+    let removal = removal(view, &gossip, &contacts, stability, now_ms);
+    let transfer = votes.successor.map(Action::Transfer);
+    // A surplus voter is demoted only in a pass without promotions, because its replacement must be a voter first.
+    let Some(&candidate) = votes.promote.first() else {
+        actions.extend(removal.or_else(|| demotion(view, &gossip, &votes.surplus)).or(transfer));
+        return actions;
+    };
+    match contacts.precondition(view, candidate, stability.listed_for(candidate, now_ms).unwrap_or_default())
+    {
+        Precondition::None => {
+            actions.extend(votes.promote.iter().map(|id| Action::Promote(*id)));
+            actions.extend(removal.or(transfer));
+        }
+        Precondition::Wait => actions.extend(removal),
+        Precondition::Vacate(lost) => {
+            if let Some(removal) = removal.filter(|removal| lost.contains(&removal.server())) {
+                actions.push(removal);
+            } else if let Some(&id) = lost.first() {
+                // It may not be removed, or not yet. `min_quorum` does not apply, because the promotion restores the number of voters.
+                stability.mark_displaced(id);
+                actions.push(Action::Demote(id));
+            }
+            actions.push(Action::Promote(candidate));
+        }
+    }
     actions
+}
+
+/// Whether a server that is being added, or is catching up, will be promoted as soon as it is healthy.
+pub(crate) fn awaits_voter(
+    view: &MembershipView<'_>,
+    actions: &[Action],
+    stability: &Stability,
+    now_ms: u64,
+) -> bool {
+    let gossip = seen(view);
+    let remaining = Contacts::new(view, &gossip, stability, now_ms).remaining_voters(view);
+    let is_catching_up = |s: &RaftServer| {
+        let may_vote = gossip.get(&s.id).is_some_and(|seen| is_alive(seen.status) && !seen.read_replica);
+        may_vote && !s.voter && stability.healthy_since(s.id).is_none()
+    };
+    let is_adding = actions.iter().any(|action| matches!(action, Action::AddLearner(..)));
+    remaining < view.bootstrap_expect as usize && (is_adding || view.servers.iter().any(is_catching_up))
 }
 
 /// The planned voter changes and the upgrade status.
@@ -194,6 +231,7 @@ pub(crate) struct Votes {
     plan: zones::Plan,
     /// Stable non-voters that the plan does not promote. Empty if any voter is down.
     held_back: Vec<ServerId>,
+    contacts: Contacts,
     pub status: UpgradeStatus,
     pub target: Version,
 }
@@ -208,7 +246,8 @@ pub(crate) fn votes(
 ) -> Votes {
     let needed = Duration::from_nanos(view.config.server_stabilization_time_ns);
     let zones = zones_of(view);
-    let mut voters = view.servers.iter().filter(|s| s.voter).count();
+    let contacts = Contacts::new(view, gossip, stability, now_ms);
+    let mut voters = contacts.remaining_voters(view);
     let mut candidates = Vec::new();
     let mut replicas = Vec::new();
     let unknown = gossip.keys().filter(|id| view.servers.iter().all(|s| s.id != **id));
@@ -241,6 +280,7 @@ pub(crate) fn votes(
             refuses_data,
             version: seen.map(|s| s.version),
             was_nonvoter: seen.is_some_and(|s| stability.was_nonvoter(id, s.version)),
+            was_displaced: stability.was_displaced(id),
         });
     }
     let (status, mut plan) = if view.config.disable_upgrade_migration {
@@ -260,7 +300,7 @@ pub(crate) fn votes(
         .filter(|c| are_voters_alive && c.ready && !plan.promote.contains(&c.id))
         .map(|c| c.id)
         .collect();
-    Votes { plan, held_back, status, target: upgrade::target(&candidates) }
+    Votes { plan, held_back, contacts, status, target: upgrade::target(&candidates) }
 }
 
 /// Selects the next voter to demote, if enough live voters would remain.
@@ -330,13 +370,16 @@ fn invalid_versions(view: &MembershipView<'_>) -> impl Iterator<Item = String> {
     })
 }
 
-fn is_alive(status: MemberStatus) -> bool {
+pub(crate) fn is_alive(status: MemberStatus) -> bool {
     matches!(status, MemberStatus::Alive | MemberStatus::Leaving)
 }
 
+/// Selects the next server to remove. Gossip drops a server whose name or address another member claims, even if that is an impostor, so
+/// a server that gossip does not list is removed only if the leader has lost contact with it too.
 fn removal(
     view: &MembershipView<'_>,
     gossip: &BTreeMap<ServerId, GossipServer>,
+    contacts: &Contacts,
     stability: &Stability,
     now_ms: u64,
 ) -> Option<Action> {
@@ -361,16 +404,23 @@ fn removal(
             |m: &Member| is_alive(m.status) && m.server().is_none() && server_id(m.tag("id")) == Some(s.id);
         status(s).is_none() && view.members.iter().any(is_client_with_its_id)
     };
-    if let Some(gone) = others().find(|s| (replaced(s) || now_client(s)) && (decidable || !s.voter)) {
+    let cannot_return = |s: &RaftServer| contacts.is_lost(s.id) && (replaced(s) || now_client(s));
+    if let Some(gone) = others().find(|s| cannot_return(s) && (decidable || !s.voter)) {
         return Some(Action::Remove(gone.id, RemoveReason::Dead));
     }
     if !view.config.cleanup_dead_servers {
         return None;
     }
+    // A server whose successor has joined under its name is not restarting, so it gets no grace period.
+    let has_successor = |s: &RaftServer| {
+        let is_namesake = |other: &RaftServer| other.name == s.name && status(other).is_some_and(is_alive);
+        !s.name.is_empty() && view.servers.iter().any(is_namesake)
+    };
     let dead = |s: &RaftServer| match status(s) {
         Some(MemberStatus::Failed) => stability.failed_for(s.id, now_ms).is_some_and(|t| t >= FAILED_GRACE),
         Some(_) => false,
-        None => stability.absent_for(s.id, now_ms).is_some_and(|t| t >= ABSENT_GRACE),
+        None if !contacts.is_lost(s.id) => false,
+        None => has_successor(s) || stability.absent_for(s.id, now_ms).is_some_and(|t| t >= ABSENT_GRACE),
     };
     if let Some(learner) = others().find(|s| !s.voter && dead(s)) {
         return Some(Action::Remove(learner.id, RemoveReason::Dead));

@@ -2,7 +2,7 @@
 //!
 //! Each submodule implements one duty; `run.rs` schedules them.
 
-mod autopilot;
+pub(crate) mod autopilot;
 pub(crate) mod checkers;
 mod establish;
 pub(crate) mod history;
@@ -64,6 +64,8 @@ pub(crate) struct Duties<'a, R> {
     pub mistakes: BTreeSet<String>,
     /// Why the last autopilot pass could not add each server. Kept so that each reason is logged only once.
     pub not_added: BTreeMap<ServerId, String>,
+    /// Whether the last autopilot pass left a vacancy that a new server is about to fill.
+    pub awaits_voter: bool,
     /// Catalog nodes that have a `serfHealth` check but no gossip member.
     pub orphans: Orphans,
     pub index_ages: &'a tombstones::IndexAges,

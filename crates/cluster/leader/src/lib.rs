@@ -23,6 +23,7 @@ mod reconcile;
 mod report;
 mod run;
 mod stability;
+mod succession;
 mod upgrade;
 mod zones;
 

@@ -2,6 +2,7 @@
 
 use runtime::BoxFuture;
 use std::{net::SocketAddr, time::Duration};
+use types::Str;
 
 /// Raft id of a server: its node id (a UUID) as a number.
 pub type ServerId = u128;
@@ -11,6 +12,8 @@ pub type ServerId = u128;
 pub struct RaftServer {
     /// Id.
     pub id: ServerId,
+    /// Node name that the configuration holds. Empty for a server that a release before 0.4.0 has added.
+    pub name: Str,
     /// RPC address that the configuration holds.
     pub addr: SocketAddr,
     /// Votes, as opposed to a learner that only follows.
@@ -55,8 +58,13 @@ pub trait Membership: Send + Sync + 'static {
     fn servers(&self) -> Vec<RaftServer>;
     /// Replication state of a server, `None` if it is not known (yet). Only asked on the leader.
     fn health(&self, id: ServerId) -> Option<ServerHealth>;
-    /// Adds a server that follows without a vote, or corrects the address of one that is there.
-    fn add_learner(&self, id: ServerId, addr: SocketAddr) -> BoxFuture<'_, Result<(), MembershipError>>;
+    /// Adds a server that follows without a vote, or corrects the name and address of one that is there.
+    fn add_learner(
+        &self,
+        id: ServerId,
+        name: Str,
+        addr: SocketAddr,
+    ) -> BoxFuture<'_, Result<(), MembershipError>>;
     /// Gives a learner its vote.
     fn promote(&self, id: ServerId) -> BoxFuture<'_, Result<(), MembershipError>>;
     /// Takes a voter's vote away; it goes on following.

@@ -5,6 +5,7 @@ use crate::{
     deletion_clock::DeletionClock,
     duties::{
         Duties, Halt,
+        autopilot::VACANCY_INTERVAL,
         checkers::{CHECKERS_INTERVAL, Silence},
         history::HISTORY_INTERVAL,
         tokens::TOKENS_INTERVAL,
@@ -117,6 +118,7 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
                 readiness: &readiness,
                 mistakes: BTreeSet::new(),
                 not_added: BTreeMap::new(),
+                awaits_voter: false,
                 orphans: Orphans::default(),
                 index_ages,
                 started: Instant::now(),
@@ -190,6 +192,9 @@ impl<R: RngCore> Duties<'_, R> {
                 _ = checkers.tick() => self.expire_checkers(&mut silence).await,
                 _ = tokens.tick(), if self.config.access => self.reap_tokens().await,
             };
+            if std::mem::take(&mut self.awaits_voter) {
+                pilot.reset_after(VACANCY_INTERVAL);
+            }
             match outcome {
                 Ok(()) => {}
                 Err(Halt::Lost) => return sleep(RETRY).await,

@@ -22,10 +22,11 @@ struct HealthRecord {
     since: u64,
 }
 
-/// When each server's health last changed, and when it failed in or disappeared from gossip. Times are monotonic milliseconds.
+/// When each server's health last changed, and when it appeared in, failed in or disappeared from gossip. Times are monotonic milliseconds.
 #[derive(Clone, Default, Debug)]
 pub struct Stability {
     health_records: BTreeMap<ServerId, HealthRecord>,
+    listed_since: BTreeMap<ServerId, u64>,
     failed_since: BTreeMap<ServerId, u64>,
     absent_since: BTreeMap<ServerId, u64>,
     removed_at: BTreeMap<ServerId, u64>,
@@ -33,6 +34,8 @@ pub struct Stability {
     nonvoter_versions: BTreeMap<ServerId, Version>,
     /// For each non-voter, whether its promotion would fill a vacancy (as after a restart) instead of replacing another voter.
     fills_vacancy: BTreeMap<ServerId, bool>,
+    /// Servers that were demoted while they were lost, and have not voted since.
+    displaced: BTreeSet<ServerId>,
 }
 
 /// Whether a server of the configuration is alive and keeps up with the log.
@@ -67,6 +70,10 @@ impl Stability {
         self.failed_since.retain(|id, _| configured.contains(id) && has_failed(id));
         self.nonvoter_versions.retain(|id, _| configured.contains(id));
         self.observe_nonvoters(view, gossip);
+        self.listed_since.retain(|id, _| gossip.contains_key(id));
+        for &id in gossip.keys() {
+            self.listed_since.entry(id).or_insert(now_ms);
+        }
         for &id in &configured {
             let now = HealthRecord { healthy: is_healthy(view, gossip, id), since: now_ms };
             let known = self.health_records.entry(id).or_insert(now);
@@ -85,6 +92,7 @@ impl Stability {
     fn observe_nonvoters(&mut self, view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, GossipServer>) {
         self.fills_vacancy.retain(|id, _| gossip.contains_key(id));
         let voters: BTreeSet<_> = view.servers.iter().filter(|s| s.voter).map(|s| s.id).collect();
+        self.displaced.retain(|id| gossip.contains_key(id) && !voters.contains(id));
         let waiting = gossip.iter().filter(|(id, seen)| {
             seen.status == MemberStatus::Alive && !seen.read_replica && !voters.contains(id)
         });
@@ -101,7 +109,11 @@ impl Stability {
                     self.fills_vacancy.remove(&id);
                 }
                 (_, Some(_)) => {
-                    if !*self.fills_vacancy.entry(id).or_insert(lacks_one_voter) {
+                    if !*self
+                        .fills_vacancy
+                        .entry(id)
+                        .or_insert(lacks_one_voter || self.displaced.contains(&id))
+                    {
                         self.nonvoter_versions.insert(id, seen.version);
                     }
                 }
@@ -114,6 +126,15 @@ impl Stability {
     /// vacancy.
     pub(crate) fn mark_held_back(&mut self, id: ServerId) {
         self.fills_vacancy.insert(id, false);
+    }
+
+    /// Records that the lost voter `id` is demoted in favor of another server.
+    pub(crate) fn mark_displaced(&mut self, id: ServerId) {
+        self.displaced.insert(id);
+    }
+
+    pub(crate) fn was_displaced(&self, id: ServerId) -> bool {
+        self.displaced.contains(&id)
     }
 
     pub(crate) fn was_nonvoter(&self, id: ServerId, version: Version) -> bool {
@@ -130,6 +151,10 @@ impl Stability {
 
     pub(crate) fn healthy_for(&self, id: ServerId, now_ms: u64) -> Option<Duration> {
         self.healthy_since(id).map(|since| Duration::from_millis(now_ms.saturating_sub(since)))
+    }
+
+    pub(crate) fn listed_for(&self, id: ServerId, now_ms: u64) -> Option<Duration> {
+        self.listed_since.get(&id).map(|since| Duration::from_millis(now_ms.saturating_sub(*since)))
     }
 
     pub(crate) fn failed_for(&self, id: ServerId, now_ms: u64) -> Option<Duration> {

@@ -9,6 +9,7 @@ use types::{
 };
 
 mod nodes;
+mod succession;
 mod upgrade;
 mod zones;
 
@@ -31,7 +32,7 @@ fn id(n: u8) -> ServerId {
 }
 
 fn raft(n: u8, voter: bool) -> RaftServer {
-    RaftServer { id: id(n), addr: addr(n), voter }
+    RaftServer { id: id(n), name: format!("n{n}").into(), addr: addr(n), voter }
 }
 
 fn addr(n: u8) -> SocketAddr {
@@ -46,6 +47,8 @@ struct World {
     leader: ServerId,
     stability: Stability,
     metadata: BTreeMap<Str, BTreeMap<Str, Str>>,
+    /// How long servers have not answered the leader. By default, those answer that gossip lists as live servers.
+    silences: BTreeMap<ServerId, Duration>,
 }
 
 impl World {
@@ -58,11 +61,17 @@ impl World {
             leader: id(1),
             stability: Stability::default(),
             metadata: BTreeMap::new(),
+            silences: BTreeMap::new(),
         }
     }
     fn at(&mut self, now_ms: u64) -> Vec<Action> {
-        let good = ServerHealth { last_contact: Duration::from_millis(10), lag: 0, is_detached: false };
-        let health = self.servers.iter().map(|s| (s.id, good)).collect();
+        let health_of = |id| {
+            let mut live = self.members.iter().filter(|m| m.status == Alive).filter_map(Member::server);
+            let usual_ms = if live.any(|s| crate::server_id(&s.id) == Some(id)) { 10 } else { 5000 };
+            let last_contact = self.silences.get(&id).copied().unwrap_or(Duration::from_millis(usual_ms));
+            ServerHealth { last_contact, lag: 0, is_detached: false }
+        };
+        let health = self.servers.iter().map(|s| (s.id, health_of(s.id))).collect();
         self.with_view(&health, |view, stability| plan_membership(view, stability, now_ms))
     }
     fn with_view<T>(
@@ -195,7 +204,7 @@ fn a_new_server_at_a_dead_servers_address_replaces_it() {
     w.members[2] = Member { addr: member(3, Alive, true).addr, ..member(4, Alive, true) };
     let at = addr(3);
     assert_eq!(w.at(1_000), [Action::AddLearner(id(4), at), Action::Remove(id(3), RemoveReason::Dead)]);
-    w.servers = vec![raft(1, true), raft(2, true), RaftServer { id: id(4), addr: at, voter: false }];
+    w.servers = vec![raft(1, true), raft(2, true), RaftServer { addr: at, ..raft(4, false) }];
     assert_eq!(w.at(2_000), []);
     assert_eq!(w.at(12_000), [Action::Promote(id(4))]);
     // With two of three voters down there is no quorum, so autopilot does not try to remove the replaced server.

@@ -81,7 +81,9 @@ pub(crate) fn plan(
     // which servers joined as non-voters, so parity is also used: a replacement has two odd-sized sets, and thus an even total.
     let has_two_sets =
         (votes_of(new.iter()) + replaced).is_multiple_of(2) && !(has_vacancy && new.iter().all(|c| c.voter));
-    let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_two_sets;
+    let is_in_place = old.iter().all(|c| c.voter || c.was_displaced)
+        && !new.iter().any(|c| c.was_nonvoter)
+        && !has_two_sets;
     let is_incomplete = available < replaced.max(size) || (available < TOLERANT && available != replaced);
     // Moving the votes to servers that store no new data would make writes fail.
     let awaits_disk = old.iter().any(|c| c.voter) && new.iter().any(|c| c.alive && c.refuses_data);

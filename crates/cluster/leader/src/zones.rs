@@ -24,6 +24,8 @@ pub(crate) struct Candidate {
     pub version: Option<Version>,
     /// Whether this leader has seen the server as a non-voter with its current version.
     pub was_nonvoter: bool,
+    /// Whether the server lacks its vote only because it was lost when another one was promoted.
+    pub was_displaced: bool,
 }
 
 /// Planned changes to the voter set.

@@ -2,15 +2,20 @@
 
 use super::{Duties, Halt};
 use crate::{
-    autopilot::{Action, MembershipView, mistakes, plan_membership, server_id, unused_version_tag},
-    claims::without_clones,
+    autopilot::{
+        Action, MembershipView, awaits_voter, mistakes, plan_membership, server_id, unused_version_tag,
+    },
+    claims::{is_live, without_clones},
     membership::MembershipError,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use types::{
-    Tenancy,
+    Str, Tenancy,
     query::{Query, QueryResult},
 };
+
+/// Time until the next pass while the datacenter lacks a voter, and a new server is about to take its place.
+pub(crate) const VACANCY_INTERVAL: Duration = Duration::from_millis(200);
 
 impl<R> Duties<'_, R> {
     /// Runs one autopilot pass. The pass stops at the first Raft configuration change that fails, unless that change was adding a server.
@@ -53,16 +58,20 @@ impl<R> Duties<'_, R> {
         }
         self.mistakes = mistakes;
         let actions = self.memory.with(|stability, now_ms| plan_membership(&view, stability, now_ms));
+        let is_urgent =
+            self.memory.with(|stability, now_ms| awaits_voter(&view, &actions, stability, now_ms));
         let not_added = std::mem::take(&mut self.not_added);
         for action in actions {
-            let node = pool.iter().find(|m| server_id(m.tag("id")) == Some(action.server()));
-            let (name, id) = (node.map_or("", |m| m.name.as_str()), uuid::Uuid::from_u128(action.server()));
+            let nodes = pool.iter().filter(|m| server_id(m.tag("id")) == Some(action.server()));
+            let listed = nodes.max_by_key(|m| is_live(m)).map(|m| m.name.as_str());
+            let configured = servers.iter().find(|s| s.id == action.server()).map(|s| s.name.as_str());
+            let (name, id) = (listed.or(configured).unwrap_or(""), uuid::Uuid::from_u128(action.server()));
             let before = not_added.get(&action.server());
             if before.is_none() {
                 tracing::info!(name, %id, "{action}");
             }
             let done = match action {
-                Action::AddLearner(id, addr) => self.membership.add_learner(id, addr).await,
+                Action::AddLearner(id, addr) => self.membership.add_learner(id, Str::new(name), addr).await,
                 Action::Promote(id) => self.membership.promote(id).await,
                 Action::Demote(id) => self.membership.demote(id).await,
                 Action::Remove(id, _) => self.membership.remove(id).await,
@@ -85,6 +94,7 @@ impl<R> Duties<'_, R> {
                 }
             }
         }
+        self.awaits_voter = is_urgent && self.not_added.is_empty();
         Ok(())
     }
 }

@@ -38,7 +38,9 @@ impl World {
     fn apply(&mut self, action: Action) {
         let voters = self.voters().len();
         match action {
-            Action::AddLearner(id, addr) => self.servers.push(RaftServer { id, addr, voter: false }),
+            Action::AddLearner(id, addr) => {
+                self.servers.push(RaftServer { addr, ..raft((id & 0xff) as u8, false) });
+            }
             Action::Promote(id) => self.server(id).voter = true,
             Action::Demote(id) => {
                 self.server(id).voter = false;
@@ -78,7 +80,8 @@ fn one_server_of_each_zone_votes() {
     // When a voter fails, only the standby in its zone is promoted.
     w.set(3, Failed);
     now = w.settle(now);
-    assert_eq!(w.voters(), [1, 3, 4, 5].into(), "the dead one might only be restarting");
+    assert_eq!(w.voters(), [1, 4, 5].into());
+    assert!(!w.server(id(3)).voter, "it stays a member, because it might only be restarting");
     now = w.settle(now + STABLE);
     assert_eq!(w.voters(), [1, 4, 5].into());
     // The failed voter returns as a standby.
