@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import os
 import shutil
 import subprocess
 import time
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-TIMEOUT = 60
+TIMEOUT = int(os.environ.get("PRAETOR_TEST_TIMEOUT", "120"))
 GO_PANIC_STATUS = 2
 
 

@@ -25,8 +25,8 @@ LAB = Path(__file__).resolve().with_name("lab")
 # The application image of the examples: sh, httpd, wget, nc, nslookup.
 APP_IMAGE = "busybox:1.35"
 
-# Seconds to wait for a condition. Generous, because the tests share the machine.
-TIMEOUT = int(os.environ.get("PRAETOR_TEST_TIMEOUT", "240"))
+# The deadline of every wait, in seconds.
+TIMEOUT = int(os.environ.get("PRAETOR_TEST_TIMEOUT", "120"))
 
 Json = Any
 T = TypeVar("T")

@@ -90,7 +90,7 @@ def main() -> int:
     parser.add_argument("praetor", type=Path)
     parser.add_argument("page", type=Path)
     parser.add_argument("--resolved", type=Path, help="the directory of the part `resolved` of tests/install")
-    parser.add_argument("--timeout", type=float, default=120, help="seconds that a block may take")
+    parser.add_argument("--timeout", type=float, default=os.environ.get("PRAETOR_TEST_TIMEOUT", "120"), help="seconds that a block may take")
     args = parser.parse_args()
     if os.getpid() != 1 or "MANUAL_ROOT" not in os.environ:
         # Use /tmp instead of TMPDIR, which the unprivileged user may be unable to enter.
@@ -108,6 +108,7 @@ def main() -> int:
     finally:
         for log in [] if right else sorted([*root.glob("*.log"), *root.glob("home/**/*.log")]):
             print(f"== {log.name}\n{log.read_text(errors='replace')[-1500:]}")
+            shutil.copyfile(log, Path(tempfile.mkdtemp(prefix="log-")) / log.name)
     return 0 if right else 1
 
 

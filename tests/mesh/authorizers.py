@@ -8,11 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import IO, TYPE_CHECKING
 
+import grpc
 from api_gateway import listener
 from cases import case
 from datacenter import Datacenter, Json, ask, free_port, upstream
 from differential import difference
-from observing import grpc
 from recorder import Recorder, Request, read_body
 from wire import fields, message
 
@@ -212,16 +212,14 @@ def connections_agree(site: Site) -> None:
             assert not site.app.requests
 
 
-if grpc:
-
-    @case(proxies="built-in")
-    def external_authorizers_agree(dc: Datacenter) -> None:
-        with contextlib.ExitStack() as stack:
-            site = Site(dc, Authorizer(stack))
-            bodies = [{}, {"MaxRequestBytes": 9}, {"MaxRequestBytes": 9, "AllowPartialMessage": True, "PackAsBytes": True}]
-            differences = [line for protocol in ("http", "grpc") for body in bodies for line in requests_agree(site, protocol, body)]
-            assert not differences, "\n".join(["as (Envoy, built-in):", *differences])
-            gateways_call_a_service_without_a_route(site)
-            failures_deny(site)
-            silent_instances_are_ejected(site)
-            connections_agree(site)
+@case(proxies="built-in")
+def external_authorizers_agree(dc: Datacenter) -> None:
+    with contextlib.ExitStack() as stack:
+        site = Site(dc, Authorizer(stack))
+        bodies = [{}, {"MaxRequestBytes": 9}, {"MaxRequestBytes": 9, "AllowPartialMessage": True, "PackAsBytes": True}]
+        differences = [line for protocol in ("http", "grpc") for body in bodies for line in requests_agree(site, protocol, body)]
+        assert not differences, "\n".join(["as (Envoy, built-in):", *differences])
+        gateways_call_a_service_without_a_route(site)
+        failures_deny(site)
+        silent_instances_are_ejected(site)
+        connections_agree(site)

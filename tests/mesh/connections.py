@@ -1,6 +1,6 @@
 """Generated connections must end as direct ones do, through sidecars, a transparent proxy and every kind of gateway.
 
-`PRAETOR_SEED` replays a run, and `PRAETOR_ROUNDS` makes it longer.
+`PRAETOR_SEED` chooses the run, and `PRAETOR_ROUNDS` makes it longer.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 import api_gateway
 import gateways
 from cases import case
-from datacenter import PATIENCE, SYSTEM_PATH, Datacenter, free_port, upstream
+from datacenter import PATIENCE, SEED, SYSTEM_PATH, Datacenter, free_port, upstream
 from scripted_http import FAULTS, QUERIES, QUOTED_QUERIES, Application, Exchange
 from scripted_streams import STREAM_FAULTS, Streams
 from scripted_tcp import ENDINGS, Life, connect
@@ -135,9 +135,8 @@ def idle_close_differences(rng: random.Random, address: Address, application: Ap
 
 
 def compare(near: Datacenter, far: Datacenter) -> None:
-    seed = int(os.environ.get("PRAETOR_SEED") or os.environ.get("PRAETOR_SIM_FIRST_SEED") or random.randrange(2**32))
-    print(f"connections: PRAETOR_SEED={seed}", flush=True)
-    rng, application = random.Random(seed), Application()
+    print(f"connections: PRAETOR_SEED={SEED}", flush=True)
+    rng, application = random.Random(SEED), Application()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         entrances = build(near, far, {"tcp": listener.getsockname()[1], "http": application.port, "http2": application.port})
         for (path, protocol), (host, port) in entrances.items():
@@ -158,7 +157,7 @@ def compare(near: Datacenter, far: Datacenter) -> None:
                     idle_close_differences(rng, address, application, protocol),
                 )
             differences += [f"{path}, {protocol}: {difference}" for difference in found]
-    assert not differences, "\n".join([f"seed {seed}: {len(differences)} differences", *differences[:20]])
+    assert not differences, "\n".join([f"seed {SEED}: {len(differences)} differences", *differences[:20]])
 
 
 def is_forwarded(address: Address, listener: socket.socket) -> bool:

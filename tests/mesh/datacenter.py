@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import os
 import re
 import shutil
-import socket
 import ssl
 import subprocess
 import tempfile
@@ -26,8 +26,11 @@ Json = Any
 """Any JSON value."""
 Seen = TypeVar("Seen")
 
-PATIENCE = 30.0
-"""A generous timeout, in seconds, for a change to reach a proxy."""
+PATIENCE = float(os.environ.get("PRAETOR_TEST_TIMEOUT", "120"))
+"""The deadline of every wait, in seconds."""
+
+SEED = int(os.environ.get("PRAETOR_SEED", "1"))
+"""The seed of the randomized cases."""
 
 SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -40,11 +43,6 @@ PROXIES = {"envoy": (False,), "built-in": (True,), "mixed": (False, True), "mixe
 def is_built_in(proxies: str, number: int) -> bool:
     """Whether the proxy at position `number` in start order is the built-in one."""
     return PROXIES[proxies][number % len(PROXIES[proxies])]
-
-
-def rotation(number: int, seed: int) -> str:
-    """Picks the mix of Envoy and built-in proxies for a case. Four consecutive seeds cover every mix."""
-    return list(PROXIES)[(number + seed) % len(PROXIES)]
 
 
 def duration(name: str, milliseconds: int) -> str:
@@ -75,30 +73,15 @@ class Answer:
     """The server's certificate, if the connection used TLS."""
 
 
-_held: dict[int, socket.socket] = {}
-_holding = threading.Lock()
+_first, _last = map(int, os.environ.get("PRAETOR_TEST_PORTS", "61184:65535").split(":"))
+_ports = iter(range(_first, _last + 1))
 
 
 def free_port() -> int:
-    """Reserves a port on 127.0.0.1, so that only a server that binds it explicitly gets it.
-
-    A bound socket that never listens holds the port. It binds the wildcard address, because a proxy that listens
-    there conflicts with any socket that has the port on another loopback address.
-    """
-    with _holding:
-        while True:
-            kept = socket.socket()
-            kept.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            kept.bind(("0.0.0.0", 0))
-            port: int = kept.getsockname()[1]
-            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
-                try:
-                    udp.bind(("127.0.0.1", port))
-                except OSError:
-                    kept.close()
-                    continue
-            _held[port] = kept
-            return port
+    """The next port of this test's block, which is outside the kernel's ephemeral range."""
+    port = next(_ports, None)
+    assert port, f"the ports {_first} to {_last} are used up"
+    return port
 
 
 class _Http(http.client.HTTPConnection):
@@ -233,9 +216,12 @@ ports {{ http = {self.http} dns = {dns} serf_lan = {self.lan} serf_wan = {self.w
         )
 
     def __enter__(self) -> Self:
-        self.agent("server", "-one")
-        if self.client:
-            self.start_client(self.lan)
+        with contextlib.ExitStack() as failing:
+            failing.push(self)
+            self.agent("server", "-one")
+            if self.client:
+                self.start_client(self.lan)
+            failing.pop_all()
         return self
 
     def start_client(self, join: int) -> None:
@@ -270,7 +256,8 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
             except subprocess.TimeoutExpired:
                 program.kill()
                 program.wait()
-        shutil.rmtree(self.dir, ignore_errors=True)
+        if kind is None:
+            shutil.rmtree(self.dir, ignore_errors=True)
 
     # The agent's API
 

@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -16,13 +17,12 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from datacenter import Json, ask
+from datacenter import PATIENCE, Json, ask
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-TIMEOUT = 120.0
-"""Seconds that a step may take on a busy machine."""
+TIMEOUT = PATIENCE
 
 
 class Deployment:
@@ -80,6 +80,14 @@ def wait_for(what: str, condition: Callable[[], object]) -> None:
     raise AssertionError(f"timed out: {what}") from failure
 
 
+def keep_logs(logs: list[Path]) -> None:
+    """Prints the ends of logs, and copies them to a temporary directory that outlasts the script."""
+    kept = Path(tempfile.mkdtemp(prefix="logs-"))
+    for log in sorted(logs):
+        print(f"== {log.name}\n{log.read_text(errors='replace')[-2500:]}")
+        shutil.copyfile(log, kept / f"{log.name.removesuffix('.log')}.log")
+
+
 def answers(port: int, application: str) -> bool:
     """Whether a request to a local port reaches the named test application."""
     return ask(port).text.startswith(f"i am {application}\n")
@@ -104,8 +112,7 @@ def isolated(*programs: str) -> Iterator[Deployment]:
         try:
             yield deployment
         except Exception:
-            for log in sorted([*deployment.dir.glob("*.log"), *deployment.dir.glob("**/logs/*.stderr.0")]):
-                print(f"== {log.name}\n{log.read_text(errors='replace')[-2500:]}")
+            keep_logs([*deployment.dir.glob("*.log"), *deployment.dir.glob("**/logs/*.stderr.0")])
             raise
         finally:
             for name in list(deployment.processes):

@@ -1,12 +1,11 @@
 """Generated requests and entries get the same treatment from Envoy and from the built-in proxy, as sidecars and as gateways.
 
-`PRAETOR_SEED` replays a run, and `PRAETOR_ROUNDS` makes it longer.
+`PRAETOR_SEED` chooses the run, and `PRAETOR_ROUNDS` makes it longer.
 """
 
 from __future__ import annotations
 
 import os
-import random
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -14,7 +13,7 @@ from functools import partial
 
 from access_policy import Caller, provider
 from cases import case
-from datacenter import Datacenter, Json, ask, free_port, upstream
+from datacenter import SEED, Datacenter, Json, ask, free_port, upstream
 from gateways import external
 from raw_http import Entrance, head, http2, pseudo, read_until, statuses
 from recorder import Fields, Recorder
@@ -176,9 +175,8 @@ def difference(envoy: dict[str, Json], built_in: dict[str, Json]) -> dict[str, J
 
 @case(proxies="mixed")
 def both_proxies_agree(dc: Datacenter) -> None:
-    seed = int(os.environ.get("PRAETOR_SEED") or os.environ.get("PRAETOR_SIM_FIRST_SEED") or random.randrange(2**32))
-    print(f"differential: PRAETOR_SEED={seed}", flush=True)
-    make = Traffic(seed, [], [])
+    print(f"differential: PRAETOR_SEED={SEED}", flush=True)
+    make = Traffic(SEED, [], [])
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
     for name, settings in PROVIDERS.items():
         provider(dc, name, **settings)
@@ -200,7 +198,7 @@ def both_proxies_agree(dc: Datacenter) -> None:
                 outcomes[at, envoy["status"]] += 1
                 if envoy != built_in:
                     differences.append(f"{at}: {sample}\n  {difference(envoy, built_in)}")
-            where = f"seed {seed}, round {generation}: {len(differences)} requests differ as (Envoy, built-in)"
+            where = f"seed {SEED}, round {generation}: {len(differences)} requests differ as (Envoy, built-in)"
             assert not differences, "\n".join(map(str, [where, *differences[:20], entries]))
     # In a short run, the generated rules may deny everything.
     assert rounds < 10 or all(outcomes[at, 200] > rounds for at in ENTRANCES), f"too few requests reach an application: {outcomes}"

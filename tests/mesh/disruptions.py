@@ -13,9 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING
 
+import grpc
 from cases import case
 from datacenter import PATIENCE, Datacenter, Json, ask, free_port, upstream
-from observing import grpc
 from recorder import Recorder
 
 if TYPE_CHECKING:
@@ -149,28 +149,26 @@ def disrupt(dc: Datacenter, load: Load) -> None:
     load.survives("the CA rotates")
 
 
-if grpc:
+@case(proxies="built-in")
+def disruptions_fail_no_request(dc: Datacenter) -> None:
+    with contextlib.ExitStack() as stack:
+        app, rpc = free_port(), free_port()
+        dc.entry("service-defaults", "app", Protocol="http")
+        dc.entry("service-defaults", "rpc", Protocol="grpc")
+        for instance, service in CALLEES.items():
+            dc.service(service, ident=instance, port=Recorder(instance).port if service == "app" else slow_greeter(stack, instance))
+        dc.service("web", upstream("app", app), upstream("rpc", rpc))
+        for service in ("app", "rpc"):
+            healthy(dc, service, 2)
 
-    @case(proxies="built-in")
-    def disruptions_fail_no_request(dc: Datacenter) -> None:
-        with contextlib.ExitStack() as stack:
-            app, rpc = free_port(), free_port()
-            dc.entry("service-defaults", "app", Protocol="http")
-            dc.entry("service-defaults", "rpc", Protocol="grpc")
-            for instance, service in CALLEES.items():
-                dc.service(service, ident=instance, port=Recorder(instance).port if service == "app" else slow_greeter(stack, instance))
-            dc.service("web", upstream("app", app), upstream("rpc", rpc))
-            for service in ("app", "rpc"):
-                healthy(dc, service, 2)
-
-            channel = stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{rpc}", [("grpc.enable_http_proxy", 0), ("grpc.enable_retries", 0)]))
-            greet = channel.unary_unary("/test.Greeter/Greet")
-            clients: list[Callable[[], str]] = [lambda: greet(b"", timeout=PATIENCE).decode()] * 2
-            for _ in range(2):
-                connection = stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", app, timeout=PATIENCE)))
-                connection.connect()
-                connection.auto_open = 0
-                clients.append(partial(post, connection))
-            load = Load(dc, clients)
-            with load.running():
-                disrupt(dc, load)
+        channel = stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{rpc}", [("grpc.enable_http_proxy", 0), ("grpc.enable_retries", 0)]))
+        greet = channel.unary_unary("/test.Greeter/Greet")
+        clients: list[Callable[[], str]] = [lambda: greet(b"", timeout=PATIENCE).decode()] * 2
+        for _ in range(2):
+            connection = stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", app, timeout=PATIENCE)))
+            connection.connect()
+            connection.auto_open = 0
+            clients.append(partial(post, connection))
+        load = Load(dc, clients)
+        with load.running():
+            disrupt(dc, load)

@@ -8,6 +8,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Any
 
+import grpc
 from api_gateway import certificate, has, parents, proves
 from cases import case
 from datacenter import Datacenter, Json, application, ask, free_port, upstream
@@ -17,11 +18,6 @@ from wire import header_adding_module, message
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-try:
-    import grpc
-except ImportError:
-    grpc = None
 
 
 class Datagrams:
@@ -226,80 +222,80 @@ def greets(port: int, authority: str = "x") -> str:
             return str(error)
 
 
-if grpc:
+@case()
+def grpc_calls(dc: Datacenter) -> None:
+    heard = Datagrams()
+    config = {"protocol": "grpc", "envoy_dogstatsd_url": f"udp://127.0.0.1:{heard.port}", "envoy_stats_flush_interval": "1s"}
+    dc.entry("proxy-defaults", "global", Config=config)
+    port, gate = free_port(), free_port()
+    dc.service("s2", port=greeter())
+    dc.service("s1", upstream("s2", port))
+    dc.until("a call is answered", lambda: greets(port), lambda said: said == "i am s2 hello")
+    if not dc.built_in["s1"]:
+        dc.until("methods are counted", lambda: heard.text, lambda text: "test.Greeter" in text and "Greet" in text)
+    dc.entry("ingress-gateway", "in", Listeners=[listener(gate, "grpc", {"Name": "s2", "Hosts": ["s2.example"]})])
+    dc.gateway("ingress", "in")
+    dc.until("the gateway lets it in", lambda: greets(gate, "s2.example"), lambda said: said == "i am s2 hello")
+    api = free_port()
+    dc.entry("service-defaults", "web", Protocol="http")
+    dc.service("web")
+    dc.entry("api-gateway", "api", Listeners=[{"Name": "one", "Port": api, "Protocol": "http"}])
+    page = {"Matches": [{"Path": {"Match": "prefix", "Value": "/page"}}], "Services": [{"Name": "web"}]}
+    dc.entry("http-route", "both", Parents=parents("one"), Rules=[page, {"Services": [{"Name": "s2"}]}])
+    dc.entry("http-route", "mixed", Parents=parents("one"), Rules=[{"Services": [{"Name": "s2"}, {"Name": "web"}]}])
+    dc.gateway("api", "api")
+    dc.until("an http-route carries gRPC", lambda: greets(api), lambda said: said == "i am s2 hello")
+    dc.reaches(api, "web", "/page")
+    has(dc, "http-route", "mixed", "Accepted", "False")
+    dc.intention("s1", "s2", "deny")
+    dc.until("it is refused", lambda: greets(port), lambda said: "PERMISSION_DENIED" in said)
 
-    @case()
-    def grpc_calls(dc: Datacenter) -> None:
-        heard = Datagrams()
-        config = {"protocol": "grpc", "envoy_dogstatsd_url": f"udp://127.0.0.1:{heard.port}", "envoy_stats_flush_interval": "1s"}
-        dc.entry("proxy-defaults", "global", Config=config)
-        port, gate = free_port(), free_port()
-        dc.service("s2", port=greeter())
-        dc.service("s1", upstream("s2", port))
-        dc.until("a call is answered", lambda: greets(port), lambda said: said == "i am s2 hello")
-        if not dc.built_in["s1"]:
-            dc.until("methods are counted", lambda: heard.text, lambda text: "test.Greeter" in text and "Greet" in text)
-        dc.entry("ingress-gateway", "in", Listeners=[listener(gate, "grpc", {"Name": "s2", "Hosts": ["s2.example"]})])
-        dc.gateway("ingress", "in")
-        dc.until("the gateway lets it in", lambda: greets(gate, "s2.example"), lambda said: said == "i am s2 hello")
-        api = free_port()
-        dc.entry("service-defaults", "web", Protocol="http")
-        dc.service("web")
-        dc.entry("api-gateway", "api", Listeners=[{"Name": "one", "Port": api, "Protocol": "http"}])
-        page = {"Matches": [{"Path": {"Match": "prefix", "Value": "/page"}}], "Services": [{"Name": "web"}]}
-        dc.entry("http-route", "both", Parents=parents("one"), Rules=[page, {"Services": [{"Name": "s2"}]}])
-        dc.entry("http-route", "mixed", Parents=parents("one"), Rules=[{"Services": [{"Name": "s2"}, {"Name": "web"}]}])
-        dc.gateway("api", "api")
-        dc.until("an http-route carries gRPC", lambda: greets(api), lambda said: said == "i am s2 hello")
-        dc.reaches(api, "web", "/page")
-        has(dc, "http-route", "mixed", "Accepted", "False")
-        dc.intention("s1", "s2", "deny")
-        dc.until("it is refused", lambda: greets(port), lambda said: "PERMISSION_DENIED" in said)
 
-    def secrets(made: dict[str, tuple[str, str]]) -> int:
-        """Starts an SDS server that serves certificates to Envoy by name."""
-        from concurrent.futures import ThreadPoolExecutor
+def secrets(made: dict[str, tuple[str, str]]) -> int:
+    """Starts an SDS server that serves certificates to Envoy by name."""
+    from concurrent.futures import ThreadPoolExecutor
 
-        kind = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
+    kind = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
 
-        def answer(requests: Iterator[bytes], _: object) -> Iterator[bytes]:
-            sent = set()
-            for request in requests:
-                for name, (cert, key) in made.items():
-                    if name.encode() in request and name not in sent:
-                        sent.add(name)
-                        pair = message((1, message((3, cert))), (2, message((3, key))))
-                        secret = message((1, name), (2, pair))
-                        yield message((1, "1"), (2, message((1, kind), (2, secret))), (4, kind), (5, name))
+    def answer(requests: Iterator[bytes], _: object) -> Iterator[bytes]:
+        sent = set()
+        for request in requests:
+            for name, (cert, key) in made.items():
+                if name.encode() in request and name not in sent:
+                    sent.add(name)
+                    pair = message((1, message((3, cert))), (2, message((3, key))))
+                    secret = message((1, name), (2, pair))
+                    yield message((1, "1"), (2, message((1, kind), (2, secret))), (4, kind), (5, name))
 
-        server = grpc.server(ThreadPoolExecutor(32))
-        handler = grpc.stream_stream_rpc_method_handler(answer)
-        service = "envoy.service.secret.v3.SecretDiscoveryService"
-        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, {"StreamSecrets": handler}),))
-        port: int = server.add_insecure_port("127.0.0.1:0")
-        server.start()
-        _servers.append(server)
-        return port
+    server = grpc.server(ThreadPoolExecutor(32))
+    handler = grpc.stream_stream_rpc_method_handler(answer)
+    service = "envoy.service.secret.v3.SecretDiscoveryService"
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, {"StreamSecrets": handler}),))
+    port: int = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    _servers.append(server)
+    return port
 
-    @case(envoy=("in",))
-    def ingress_with_certificates_by_sds(dc: Datacenter) -> None:
-        port = free_port()
-        made = {
-            "wildcard": certificate(dc.dir, "wildcard", "*.ingress.consul"),
-            "special": certificate(dc.dir, "special", "foo.example.com"),
-        }
-        config = {"protocol": "http", "envoy_extra_static_clusters_json": cluster("sds", secrets(made), http2=True)}
-        dc.entry("proxy-defaults", "global", Config=config)
-        for service in ("s1", "s2"):
-            dc.service(service)
 
-        def by(name: str) -> Json:
-            return {"SDS": {"ClusterName": "sds", "CertResource": name}}
+@case(envoy=("in",))
+def ingress_with_certificates_by_sds(dc: Datacenter) -> None:
+    port = free_port()
+    made = {
+        "wildcard": certificate(dc.dir, "wildcard", "*.ingress.consul"),
+        "special": certificate(dc.dir, "special", "foo.example.com"),
+    }
+    config = {"protocol": "http", "envoy_extra_static_clusters_json": cluster("sds", secrets(made), http2=True)}
+    dc.entry("proxy-defaults", "global", Config=config)
+    for service in ("s1", "s2"):
+        dc.service(service)
 
-        services = [{"Name": "s1"}, {"Name": "s2", "Hosts": ["foo.example.com"], "TLS": {"SDS": {"CertResource": "special"}}}]
-        dc.entry("ingress-gateway", "in", Listeners=[listener(port, "http", *services, TLS=by("wildcard"))])
-        dc.gateway("ingress", "in")
-        answer = dc.reaches(port, "s1", sni="s1.ingress.consul", host="s1.ingress.consul")
-        assert proves(answer, made["wildcard"][0])
-        answer = dc.reaches(port, "s2", sni="foo.example.com", host="foo.example.com")
-        assert proves(answer, made["special"][0])
+    def by(name: str) -> Json:
+        return {"SDS": {"ClusterName": "sds", "CertResource": name}}
+
+    services = [{"Name": "s1"}, {"Name": "s2", "Hosts": ["foo.example.com"], "TLS": {"SDS": {"CertResource": "special"}}}]
+    dc.entry("ingress-gateway", "in", Listeners=[listener(port, "http", *services, TLS=by("wildcard"))])
+    dc.gateway("ingress", "in")
+    answer = dc.reaches(port, "s1", sni="s1.ingress.consul", host="s1.ingress.consul")
+    assert proves(answer, made["wildcard"][0])
+    answer = dc.reaches(port, "s2", sni="foo.example.com", host="foo.example.com")
+    assert proves(answer, made["special"][0])

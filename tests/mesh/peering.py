@@ -3,7 +3,7 @@
 ACCEPTOR and DIALER are paths of Praetor or Consul. `west` dials `east`; a server configures the proxies of `east`, and a client
 agent those of `west`. A third cluster, `edge`, runs `connect proxy` and `connect gateway`. It dials `east` and accepts `west`.
 
-`PRAETOR_PROXIES` chooses the proxies of `east` and `west` as `run.py --proxies` does; without it, they rotate. Consul always gets Envoy.
+`PRAETOR_PROXIES` chooses the proxies of `east` and `west` as `run.py --proxies` does; without it, they are `mixed`. Consul always gets Envoy.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import grpc
-from datacenter import Json, rotation, upstream
+from datacenter import Json, upstream
 from deployment import Deployment, isolated
 from peer_cluster import NEW_KEY, Cluster, served_by, until
 
@@ -452,7 +452,7 @@ def leaves(cluster: Cluster, proxy: str) -> set[str]:
 
 def main() -> None:
     with isolated("praetor", "envoy", "acceptor", "dialer") as d:
-        proxies = os.environ.get("PRAETOR_PROXIES") or rotation(0, int(os.environ.get("PRAETOR_SIM_FIRST_SEED") or 0))
+        proxies = os.environ.get("PRAETOR_PROXIES", "mixed")
         print(f"PRAETOR_PROXIES={proxies}", flush=True)
         peers = Peers(d, proxies)
         peers.set_up()

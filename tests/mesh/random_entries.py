@@ -1,18 +1,17 @@
 """An entry that is accepted never makes Envoy reject its configuration.
 
-`PRAETOR_SEED` replays a run, and `PRAETOR_ROUNDS` makes it longer.
+`PRAETOR_SEED` chooses the run, and `PRAETOR_ROUNDS` makes it longer.
 """
 
 from __future__ import annotations
 
 import json
 import os
-import random
 import subprocess
 from functools import partial
 
 from cases import case
-from datacenter import Datacenter, Json, ask, free_port, upstream
+from datacenter import SEED, Datacenter, Json, ask, free_port, upstream
 from entry_generator import OPERATORS, Generator
 from observing import cluster
 
@@ -65,10 +64,9 @@ def bootstrap_is_valid(dc: Datacenter) -> None:
 
 @case(proxies="envoy")
 def random_entries_are_accepted_by_envoy(dc: Datacenter) -> None:
-    seed = int(os.environ.get("PRAETOR_SEED") or random.randrange(2**32))
-    print(f"random entries: PRAETOR_SEED={seed}", flush=True)
+    print(f"random entries: PRAETOR_SEED={SEED}", flush=True)
     ports = [free_port() for _ in range(7)]
-    make = Generator(seed, ports, certificates(dc))
+    make = Generator(SEED, ports, certificates(dc))
     config = {"protocol": "http", "envoy_extra_static_clusters_json": cluster("sds", ports[6], http2=True)}
     every_operator = " ".join(f"%{name}%" for name, kind in OPERATORS if kind == "plain")
     logs = {"Enabled": True, "Type": "file", "Path": "/dev/null", "TextFormat": every_operator}
@@ -105,6 +103,6 @@ def random_entries_are_accepted_by_envoy(dc: Datacenter) -> None:
         dc.service("marker", port=marker, sidecar=False, Connect={"Native": True})
         bootstrap_is_valid(dc)
         for proxy in dc.admins:
-            where = f"seed {seed}, round {number}, {proxy}"
+            where = f"seed {SEED}, round {number}, {proxy}"
             dc.until(where, partial(has_answered, dc, proxy, marker), bool)
             assert not rejections(dc, proxy), "\n".join([where, *written, dc.logs()])

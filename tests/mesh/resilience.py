@@ -1,6 +1,6 @@
 """Generated retry, ejection, hashing and limit policies have the same effect with Envoy and the built-in proxy, as sidecars and as gateways.
 
-Both must match one prediction, so a policy that neither applies fails too. `PRAETOR_SEED` replays a run, and `PRAETOR_ROUNDS` makes it longer.
+Both must match one prediction, so a policy that neither applies fails too. `PRAETOR_SEED` chooses the run, and `PRAETOR_ROUNDS` makes it longer.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from cases import case
+from datacenter import SEED
 from resilience_mesh import INSTANCES, Caller, Mesh
 from scripted_tcp import pattern
 
@@ -235,9 +236,8 @@ def generate(rng: random.Random) -> list[Retries | Ejection | Hashing | Limits]:
 
 @case(proxies="mixed")
 def resilience_policies_agree(dc: Datacenter) -> None:
-    seed = int(os.environ.get("PRAETOR_SEED") or os.environ.get("PRAETOR_SIM_FIRST_SEED") or random.randrange(2**32))
-    print(f"resilience: PRAETOR_SEED={seed}", flush=True)
-    rng = random.Random(seed)
+    print(f"resilience: PRAETOR_SEED={SEED}", flush=True)
+    rng = random.Random(SEED)
     mesh = Mesh(dc)
     for _ in range(int(os.environ.get("PRAETOR_ROUNDS") or ROUNDS)):
         for policy in generate(rng):

@@ -1,18 +1,12 @@
-"""Runs cases of the mesh in parallel: `run.py [--clients|--servers] [--proxies CHOICE] PRAETOR ENVOY [NAME…]`.
+"""Runs one case of the mesh: `run.py [--client] [--proxies CHOICE] PRAETOR ENVOY NAME`. Without a name, lists the cases.
 
-A name is a part of a case's name. By default, a client agent configures every second case and a server the others.
-With `mixed`, Envoy and the built-in proxy alternate in start order, beginning with Envoy. `rotate` takes one of the other
-choices for each case, by its index and `PRAETOR_SIM_FIRST_SEED`.
+A server configures the proxies, or with `--client` a client agent does. With `mixed`, Envoy and the built-in proxy alternate in start
+order, beginning with Envoy.
 """
 
 from __future__ import annotations
 
 import argparse
-import concurrent.futures
-import os
-import sys
-import time
-import traceback
 from pathlib import Path
 
 import access_policy  # noqa: F401
@@ -31,7 +25,7 @@ import hazards  # noqa: F401
 import imported_gateways  # noqa: F401
 import inbound_policy  # noqa: F401
 import metric_tags  # noqa: F401
-import observing
+import observing  # noqa: F401
 import random_entries  # noqa: F401
 import resilience  # noqa: F401
 import route_policy  # noqa: F401
@@ -39,53 +33,24 @@ import sidecars  # noqa: F401
 import survival  # noqa: F401
 import telemetry  # noqa: F401
 import unusual_peers  # noqa: F401
-from cases import CASES, Case
-from datacenter import PROXIES, Programs, rotation
+from cases import CASES
+from datacenter import PROXIES, Programs
 
 
-def tried(name: str, case: Case, programs: Programs, client: bool) -> bool:
-    """Runs one case and reports its result."""
-    began = time.monotonic()
-    label = f"{name} by a {'client' if client else 'server'}, {case.proxies or programs.proxies}"
-    try:
-        case.run(programs, client=client)
-    except Exception:  # noqa: BLE001 (whatever it is, the others go on)
-        print(f"FAILED {label}\n{traceback.format_exc()}", flush=True)
-        return False
-    print(f"ok {label} ({time.monotonic() - began:.1f} s)", flush=True)
-    return True
-
-
-def main() -> int:
-    """Runs the selected cases."""
-    parser = argparse.ArgumentParser()
-    who = parser.add_mutually_exclusive_group()
-    who.add_argument("--clients", action="store_true")
-    who.add_argument("--servers", action="store_true")
-    parser.add_argument("--proxies", choices=[*PROXIES, "rotate"], default="rotate")
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--client", action="store_true")
+    parser.add_argument("--proxies", choices=PROXIES, default="mixed")
     parser.add_argument("praetor", type=Path)
     parser.add_argument("envoy", type=Path)
-    parser.add_argument("names", nargs="*")
+    parser.add_argument("name", nargs="?", choices=CASES, metavar="name")
     args = parser.parse_args()
-    seed = int(os.environ.get("PRAETOR_SIM_FIRST_SEED") or 0)
-
-    def programs(number: int) -> Programs:
-        proxies = rotation(number, seed) if args.proxies == "rotate" else args.proxies
-        return Programs(args.praetor.resolve(), args.envoy.resolve(), proxies)
-
-    chosen = [
-        (name, case, programs(number), args.clients or (not args.servers and number % 2 == 1))
-        for number, (name, case) in enumerate(CASES.items())
-        if not args.names or any(part in name for part in args.names)
-    ]
-    # Use more threads than cores, since the cases mostly wait.
-    with concurrent.futures.ThreadPoolExecutor(2 * (os.cpu_count() or 1)) as pool:
-        went = list(pool.map(lambda one: tried(*one), chosen))
-    if observing.grpc is None:
-        print("cases with gRPC are left out: there is no package grpcio")
-    print(f"{went.count(True)} passed, {went.count(False)} failed")
-    return 0 if went and all(went) else 1
+    if args.name:
+        CASES[args.name].run(Programs(args.praetor.resolve(), args.envoy.resolve(), args.proxies), client=args.client)
+        return
+    for name, case in CASES.items():
+        print(f"{'isolated::' if case.isolated else ''}{name} {'fixed' if case.proxies else 'any'}")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+import grpc
 from cases import case
 from datacenter import Datacenter, ask, free_port, upstream
 from gateways import listener
-from observing import grpc
 
 
 def fields(data: bytes, *path: int) -> list[bytes]:
@@ -124,15 +124,14 @@ def tracing_starts_without_a_restart(dc: Datacenter) -> None:
         dc.until(f"one trace by {env}", lambda: two_hops(env), lambda found: ["in", "s1", "s1", "s2"] in found)
 
     traced(collector.url, "http")
-    if grpc:
-        server = grpc.server(ThreadPoolExecutor(8))
-        methods = {"Export": grpc.unary_unary_rpc_method_handler(collector.export)}
-        service = "opentelemetry.proto.collector.trace.v1.TraceService"
-        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, methods),))
-        port = server.add_insecure_port("127.0.0.1:0")
-        server.start()
-        traced(f"localhost:{port}", "grpc")
-        server.stop(0)
+    server = grpc.server(ThreadPoolExecutor(8))
+    methods = {"Export": grpc.unary_unary_rpc_method_handler(collector.export)}
+    service = "opentelemetry.proto.collector.trace.v1.TraceService"
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, methods),))
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    traced(f"localhost:{port}", "grpc")
+    server.stop(0)
 
     def sampled(flag: str) -> None:
         dc.until(f"the trace flags are {flag}", lambda: ask(entrance).text, lambda text: bool(re.search(f"traceparent: .*-{flag}\n", text)))

@@ -7,13 +7,13 @@ import json
 import ssl
 import subprocess
 
+import grpc
 import raw_http as raw
 from api_gateway import certificate, http_route, listener
 from cases import case
 from datacenter import PATIENCE, Datacenter, Json, ask, free_port, upstream
 from disruptions import slow_greeter
 from gateways import external
-from observing import grpc
 from raw_http import (
     Entrance,
     Http2,
@@ -121,15 +121,13 @@ def unusual_http_peers(dc: Datacenter) -> None:
     dc.until("the log explains it", dc.logs, lambda logs: "the client sent plaintext" in logs)
 
 
-if grpc:
-
-    @case(proxies="built-in")
-    def grpc_over_a_unix_socket(dc: Datacenter) -> None:
-        with contextlib.ExitStack() as stack:
-            dc.entry("service-defaults", "rpc", Protocol="grpc")
-            dc.service("rpc", port=slow_greeter(stack, "rpc"))
-            dc.service("web", {"DestinationName": "rpc", "LocalBindSocketPath": f"{dc.dir}/rpc.sock"})
-            dc.counts("web", "cluster.rpc", "membership_healthy")
-            greet = stack.enter_context(grpc.insecure_channel(f"unix://{dc.dir}/rpc.sock")).unary_unary("/test.Greeter/Greet")
-            # The second call takes its `:authority` from the HPACK dynamic table.
-            assert [greet(b"", timeout=PATIENCE) for _ in range(2)] == [b"i am rpc"] * 2
+@case(proxies="built-in")
+def grpc_over_a_unix_socket(dc: Datacenter) -> None:
+    with contextlib.ExitStack() as stack:
+        dc.entry("service-defaults", "rpc", Protocol="grpc")
+        dc.service("rpc", port=slow_greeter(stack, "rpc"))
+        dc.service("web", {"DestinationName": "rpc", "LocalBindSocketPath": f"{dc.dir}/rpc.sock"})
+        dc.counts("web", "cluster.rpc", "membership_healthy")
+        greet = stack.enter_context(grpc.insecure_channel(f"unix://{dc.dir}/rpc.sock")).unary_unary("/test.Greeter/Greet")
+        # The second call takes its `:authority` from the HPACK dynamic table.
+        assert [greet(b"", timeout=PATIENCE) for _ in range(2)] == [b"i am rpc"] * 2

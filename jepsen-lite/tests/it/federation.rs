@@ -1,7 +1,7 @@
 //! A short run of two federated datacenters under overlapping faults.
 
-use anyhow::{Result, ensure};
-use harness::{process::binary, tools::skipped};
+use anyhow::{Result, bail, ensure};
+use harness::process::binary;
 use jepsen_lite::{
     attack::{Attempt, Capabilities, attack},
     cluster::Setup,
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 #[test]
 fn the_secondary_converges_after_kills_and_partitions() -> Result<()> {
-    let (dir, seed) = (tempfile::tempdir()?, rand::random());
+    let (dir, seed) = (harness::scratch("test-")?, harness::seed());
     let setup = Setup { seed, ..Setup::new(binary()?, dir.path().join("data")) }.with_secondary();
     let (workload, mix) = (workload::of("replication")?[0], Mix::of("kill+partition")?);
     let (plan, capabilities) = (Plan::new(Duration::from_secs(8), seed), Capabilities::probe(dir.path()));
@@ -22,9 +22,7 @@ fn the_secondary_converges_after_kills_and_partitions() -> Result<()> {
         Attempt::Done(outcomes) => {
             ensure!(outcomes.passed(), "seed {seed}: {}", report::text(&outcomes, None));
         }
-        Attempt::Skipped(why) => {
-            skipped(&why);
-        }
+        Attempt::Skipped(why) => bail!(why),
     }
     Ok(())
 }

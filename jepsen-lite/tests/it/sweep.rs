@@ -1,9 +1,11 @@
-//! A short sweep of the workspace's binary: four workloads and three nemeses for half a minute each, and the scenarios.
+//! A short sweep of the workspace's binary: six pairs of a workload and a nemesis for half a minute each, and the scenarios.
 //!
-//! `PRAETOR_ATTACK_SECONDS` sets the duration, and `PRAETOR_SEED` repeats the random choices of an earlier run.
+//! Each nemesis has the workloads that are most likely to expose its effects. `PRAETOR_ATTACK_SECONDS` sets the duration, and
+//! `PRAETOR_SEED` the random choices.
+#![allow(clippy::print_stdout, reason = "a run prints its report")]
 
-use anyhow::{Context, Result, anyhow, ensure};
-use harness::tools::skipped;
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use harness::process::binary;
 use jepsen_lite::{
     attack::{Attempt, Capabilities, attack},
     cluster::Setup,
@@ -13,79 +15,83 @@ use jepsen_lite::{
     scenario::Scenario,
     workload,
 };
-use std::{thread, time::Duration};
+use std::time::Duration;
 
-/// Pairs each nemesis with the workloads most likely to expose its effects. The rows of this table run concurrently, since they mostly
-/// sleep.
-const PAIRS: [[(&str, Nemesis); 2]; 3] = [
-    [("kv", Nemesis::Partition), ("set", Nemesis::Kill)],
-    [("lock", Nemesis::Pause), ("token", Nemesis::Partition)],
-    [("changes", Nemesis::Kill), ("changes", Nemesis::Partition)],
-];
-
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-#[test]
-fn guarantees_hold_under_faults() -> Result<()> {
-    let seconds = setting("PRAETOR_ATTACK_SECONDS").unwrap_or(30);
-    let seed = setting("PRAETOR_SEED").unwrap_or_else(rand::random);
-    println!("PRAETOR_SEED={seed} PRAETOR_ATTACK_SECONDS={seconds}");
-    let binary = harness::process::binary()?;
-    let dir = tempfile::tempdir()?;
+fn guarantees_hold(workload: &str, nemesis: Nemesis) -> Result<()> {
+    let (seconds, seed) = (harness::number("PRAETOR_ATTACK_SECONDS", 30), harness::seed());
+    let dir = harness::scratch("test-")?;
     let capabilities = Capabilities::probe(dir.path());
+    let setup =
+        Setup { spaces: capabilities.net.is_none(), seed, ..Setup::new(binary()?, dir.path().join("data")) };
+    let workload = *workload::of(workload)?.first().context("no workload")?;
     let plan = Plan::new(Duration::from_secs(seconds), seed);
-    let one = |name: &str, nemesis: Nemesis| {
-        let workload = *workload::of(name)?.first().context("no workload")?;
-        let setup = Setup {
-            spaces: capabilities.net.is_none(),
-            seed,
-            ..Setup::new(binary.clone(), dir.path().join(format!("{name}-{}", nemesis.name())))
-        };
-        attack(&setup, workload, &nemesis.into(), &plan, &capabilities, false, &|| false)
+    let outcomes = match attack(&setup, workload, &nemesis.into(), &plan, &capabilities, false, &|| false)? {
+        Attempt::Done(outcomes) => outcomes,
+        Attempt::Skipped(why) => bail!(why),
     };
-    println!("{}", report::HEAD);
-    let mut failed = 0;
-    let tried = thread::scope(|scope| {
-        let running = PAIRS.map(|row| scope.spawn(move || row.map(|(name, nemesis)| one(name, nemesis))));
-        running.map(|run| run.join().map_err(|_panic| anyhow!("an attack panicked")))
-    });
-    for (row, tried) in PAIRS.into_iter().zip(tried) {
-        for ((name, nemesis), tried) in row.into_iter().zip(tried?) {
-            match tried? {
-                Attempt::Done(outcomes) => {
-                    println!("{}", report::text(&outcomes, None));
-                    // Require a minimum of successful calls, or the run proves nothing.
-                    ensure!(outcomes.ok as u64 > 10 * seconds, "only {} calls were answered", outcomes.ok);
-                    failed += usize::from(!outcomes.passed());
-                }
-                Attempt::Skipped(why) => {
-                    skipped(&format!("{name} {}: {why}", nemesis.name()));
-                }
-            }
-        }
-    }
-    ensure!(failed == 0, "{failed} attacks found something, see above");
+    println!("PRAETOR_SEED={seed}\n{}\n{}", report::HEAD, report::text(&outcomes, None));
+    // Require a minimum of successful calls, or the run proves nothing.
+    ensure!(outcomes.ok as u64 > 10 * seconds, "only {} calls were answered", outcomes.ok);
+    ensure!(outcomes.passed(), "the attack found something, see above");
     Ok(())
 }
 
 #[test]
-fn guarantees_hold_in_the_scenarios() -> Result<()> {
-    let (binary, dir) = (harness::process::binary()?, tempfile::tempdir()?);
-    if let Some(why) = Capabilities::probe(dir.path()).net {
-        skipped(&why);
-        return Ok(());
+fn sets_survive_kills() -> Result<()> {
+    guarantees_hold("set", Nemesis::Kill)
+}
+
+#[test]
+fn change_queries_survive_kills() -> Result<()> {
+    guarantees_hold("changes", Nemesis::Kill)
+}
+
+#[test]
+fn locks_survive_pauses() -> Result<()> {
+    guarantees_hold("lock", Nemesis::Pause)
+}
+
+mod partitions {
+    use super::*;
+
+    #[test]
+    fn keys_stay_linearizable() -> Result<()> {
+        guarantees_hold("kv", Nemesis::Partition)
     }
-    let one = |scenario: &Scenario| {
-        let setup = Setup::new(binary.clone(), dir.path().join(scenario.name()));
-        let verdict = scenario.run(&setup, Duration::from_secs(2), &|| false).context(scenario.name())?;
-        verdict.map_or(Ok(()), |violation| Err(anyhow!("{}: {violation}", scenario.name())))
-    };
-    // The silent-host scenario mostly waits, so it runs concurrently with the others.
-    thread::scope(|scope| {
-        let silent = scope.spawn(|| one(&Scenario::SilentHost));
-        let others = [Scenario::Neighbor, Scenario::EmptyRestart].iter().try_for_each(one);
-        others.and(silent.join().map_err(|_panic| anyhow!("a scenario panicked"))?)
-    })
+
+    #[test]
+    fn deleted_tokens_stay_deleted() -> Result<()> {
+        guarantees_hold("token", Nemesis::Partition)
+    }
+
+    #[test]
+    fn change_queries_miss_nothing() -> Result<()> {
+        guarantees_hold("changes", Nemesis::Partition)
+    }
+}
+
+mod scenarios {
+    use super::*;
+
+    fn passes(scenario: Scenario) -> Result<()> {
+        let dir = harness::scratch("test-")?;
+        let setup = Setup::new(binary()?, dir.path().join("data"));
+        let verdict = scenario.run(&setup, Duration::from_secs(2), &|| false)?;
+        verdict.map_or(Ok(()), |violation| Err(anyhow!("{violation}")))
+    }
+
+    #[test]
+    fn silent_host() -> Result<()> {
+        passes(Scenario::SilentHost)
+    }
+
+    #[test]
+    fn neighbor() -> Result<()> {
+        passes(Scenario::Neighbor)
+    }
+
+    #[test]
+    fn empty_restart() -> Result<()> {
+        passes(Scenario::EmptyRestart)
+    }
 }

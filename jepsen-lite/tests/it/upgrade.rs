@@ -10,10 +10,10 @@ use jepsen_lite::{
 fn agents_are_replaced_one_after_the_other() -> Result<()> {
     let release = Release::of(&harness::process::binary()?)?;
     ensure!(release.format == 3 && release.has_format_4, "taken for an earlier release: {release:?}");
-    let dir = tempfile::tempdir()?;
+    let dir = harness::scratch("test-")?;
     let spaces = Capabilities::probe(dir.path()).net.is_none();
     let (from, to, dir) = (release.clone(), release, dir.path().join("data"));
-    let plan = Plan { from, to, dir, spaces, seed: rand::random(), verbose: false, write_format_4: true };
+    let plan = Plan { from, to, dir, spaces, seed: harness::seed(), verbose: false, write_format_4: true };
     // The leader is replaced second.
     let rows = upgrade(&plan, ORDERS[2], &|| false)?;
     println!("{HEAD}");

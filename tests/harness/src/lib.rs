@@ -6,10 +6,13 @@ pub mod federation;
 pub mod golden_cli;
 pub mod golden_config;
 pub mod golden_http;
-pub mod load;
+pub mod needs;
 pub mod process;
+mod settings;
 pub mod stored;
 pub mod tools;
+
+pub use settings::{SCRATCH_VARIABLE, check_latency, number, scratch, seed};
 
 use std::path::{Path, PathBuf};
 

@@ -1,75 +1,64 @@
-//! Third-party programs that tests need, and the record of the tests that were skipped without them.
+//! Third-party programs that tests run. A test declares each in `tests/needs.txt`, and `tests/run` skips it where one is missing.
 
 use crate::{
     in_tests,
-    process::{cargo_free_command, target_directory},
+    needs::ensure_declared,
+    process::{clean_command, port_block, target_directory},
 };
+use anyhow::{Context, Result, ensure};
 use std::{
-    fs::File,
-    io::Write as _,
+    env,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
-/// Reports that the calling test was skipped, both on the real stdout, which the test runner does not capture, and in the file that
-/// `PRAETOR_SKIPPED` names.
-///
-/// # Panics
-/// That file cannot be written, since the skip would otherwise look like a pass.
-pub fn skipped(why: &str) {
-    let line = format!("{}: {why}\n", std::thread::current().name().unwrap_or("a test"));
-    // Ignore a closed stdout.
-    let _ = write!(std::io::stdout(), "SKIPPED: {line}");
-    if let Some(path) = std::env::var_os("PRAETOR_SKIPPED") {
-        let file = File::options().create(true).append(true).open(path);
-        file.and_then(|mut file| file.write_all(line.as_bytes())).expect("PRAETOR_SKIPPED is writable");
-    }
+/// Finds a program on the `PATH`, without running it.
+pub fn find(name: &str) -> Option<PathBuf> {
+    env::split_paths(&env::var_os("PATH")?).map(|directory| directory.join(name)).find(|file| file.is_file())
 }
 
-/// Whether a program can be run. Reports a skip if not.
-pub fn installed(program: &str, argument: &str) -> bool {
-    let mut command = Command::new(program);
-    command.arg(argument).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let found = command.status().is_ok_and(|status| status.success());
-    if !found {
-        skipped(&format!("{program} is not installed"));
-    }
-    found
+/// Like [`find`], for a program that the test needs.
+pub fn program(name: &str) -> Result<PathBuf> {
+    ensure_declared(name)?;
+    find(name).with_context(|| format!("{name} is not installed"))
 }
 
-/// Whether the host has IPv6. Reports a skip if not.
-pub fn has_ipv6() -> bool {
-    let found = std::net::TcpListener::bind("[::1]:0").is_ok();
-    if !found {
-        skipped("the host has no IPv6");
-    }
-    found
-}
-
-fn clients() -> PathBuf {
-    target_directory().join("clients")
-}
-
-/// The directory of one part of `tests/install`, which installs it on first use. Reports a skip if that fails.
-pub fn client(part: &str) -> Option<PathBuf> {
-    let out = cargo_free_command(&in_tests("install")).arg(clients()).arg(part).stdin(Stdio::null()).output();
-    let why = match out {
-        Ok(out) if out.status.success() => return Some(clients().join(part)),
-        Ok(out) => String::from_utf8_lossy(&out.stderr).lines().next_back().unwrap_or_default().to_owned(),
-        Err(error) => error.to_string(),
-    };
-    skipped(&format!("the {part} clients cannot be installed: {why}"));
-    None
+/// The directory of one part of `tests/install`.
+pub fn client(part: &str) -> Result<PathBuf> {
+    ensure_declared(&format!("clients/{part}"))?;
+    let directory = target_directory().join("clients").join(part);
+    ensure!(directory.is_dir(), "{} is missing: tests/run installs it", directory.display());
+    Ok(directory)
 }
 
 /// `PRAETOR_TEST_ENVOY`, or the Envoy that `tests/install` provides.
-pub fn envoy() -> Option<PathBuf> {
-    let given = std::env::var_os("PRAETOR_TEST_ENVOY").map(PathBuf::from);
-    given.or_else(|| Some(client("python")?.join("envoy")))
+pub fn envoy() -> Result<PathBuf> {
+    env::var_os("PRAETOR_TEST_ENVOY")
+        .map_or_else(|| Ok(client("python")?.join("envoy")), |path| Ok(path.into()))
 }
 
-/// The Python interpreter for which [`envoy`] installed gRPC, or the system's if `PRAETOR_TEST_ENVOY` is set.
-pub fn python() -> PathBuf {
-    let own = clients().join("python/bin/python");
-    if own.exists() { own } else { Path::new("python3").to_owned() }
+/// A Python interpreter that has gRPC and the clients of Consul and DNS.
+pub fn python() -> Result<PathBuf> {
+    Ok(client("python")?.join("bin/python"))
+}
+
+/// Builds the command for a Python script below `tests`, with the interpreter of [`python`].
+pub fn script(path: &str) -> Result<Command> {
+    script_with(&python()?, path)
+}
+
+/// Builds the command for a Python script below `tests`, and gives the script a block of ports.
+pub fn script_with(python: &Path, path: &str) -> Result<Command> {
+    let (mut command, ports) = (clean_command(python), port_block()?);
+    command.arg("-Bu").arg(in_tests(path));
+    command.env("PRAETOR_TEST_PORTS", format!("{}:{}", ports.start(), ports.end()));
+    Ok(command)
+}
+
+/// Runs a command that must succeed. Its output becomes the test's.
+pub fn passes(command: &mut Command) -> Result<()> {
+    let status = command.stdin(Stdio::null()).status();
+    let status = status.with_context(|| format!("{} cannot be run", command.get_program().display()))?;
+    ensure!(status.success(), "{:?}: {status}", command.get_args().collect::<Vec<_>>());
+    Ok(())
 }

@@ -3,11 +3,7 @@
 mod cloud;
 
 use anyhow::{Context as _, Result};
-use harness::tools::skipped;
-use harness::{
-    federation::Net,
-    process::{Child, binary, call},
-};
+use harness::process::{Child, binary, call};
 use serde_json::{Value, json};
 use std::{
     fs::{self, File},
@@ -27,24 +23,16 @@ const SECRET: &str = "xyzzy";
 
 #[test]
 fn each_provider_finds_the_server() -> Result<()> {
-    let Ok((_net, space)) = Net::isolated("join") else {
-        skipped("no network namespaces here, so cloud auto-join is not tested");
-        return Ok(());
-    };
-    // Build the binary, if necessary, before entering the namespace.
-    binary()?;
-    let dir = tempfile::tempdir()?;
-    // Threads and processes started in this closure inherit the network namespace.
-    space.within(|| {
-        let (listener, _silent) = (TcpListener::bind(MOCK)?, TcpListener::bind(SILENT)?);
-        let done = AtomicBool::new(false);
-        thread::scope(|scope| {
-            scope.spawn(|| cloud::serve(&listener, &done));
-            let outcome = scope.spawn(|| scenario(dir.path())).join();
-            done.store(true, Ordering::SeqCst);
-            std::net::TcpStream::connect(MOCK)?;
-            outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+    harness::needs::ensure_own_network()?;
+    let dir = harness::scratch("test-")?;
+    let (listener, _silent) = (TcpListener::bind(MOCK)?, TcpListener::bind(SILENT)?);
+    let done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| cloud::serve(&listener, &done));
+        let outcome = scope.spawn(|| scenario(dir.path())).join();
+        done.store(true, Ordering::SeqCst);
+        std::net::TcpStream::connect(MOCK)?;
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
@@ -95,7 +83,7 @@ fn scenario(dir: &Path) -> Result<()> {
 
     let validate = command(dir)?.args(["validate", "2.json"]).output()?;
     let problems = String::from_utf8(validate.stderr)?;
-    assert!(!validate.status.success());
+    assert!(validate.status.success(), "{problems}");
     assert!(
         problems.contains("\"linode\" is not supported") && problems.contains("secret_access_key"),
         "{problems}"

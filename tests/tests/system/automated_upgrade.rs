@@ -12,7 +12,6 @@ const AUTOPILOT: &str = r#"autopilot { upgrade_version_tag = "build" server_stab
 
 #[test]
 fn votes_and_leadership_move_and_no_write_fails() -> Result<()> {
-    let _permit = harness::load::deployment();
     let mut cluster = Cluster::new(3, 2)?;
     for (node, version) in cluster.nodes.iter_mut().zip(["1.9", "1.9", "1.10", "1.10", "1.10"]) {
         configure(

@@ -76,9 +76,6 @@ pub(crate) fn verify(dir: &Path, leaf: &Value, roots: &[String]) -> Result<()> {
 
 #[test]
 fn a_secondary_signs_below_the_primarys_root() -> Result<()> {
-    if !harness::tools::installed("openssl", "version") {
-        return Ok(());
-    }
     let mut cluster = federation()?;
     let dir = cluster.dir().to_owned();
 

@@ -23,7 +23,7 @@ fn after(path: &str, response: &Value) -> String {
 /// Opens a server-sent event stream at `path`, and yields the JSON data of each event.
 fn events(node: &Node, path: &str, token: &str) -> Result<impl Iterator<Item = Value> + use<>> {
     let mut stream = TcpStream::connect(node.http())?;
-    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    stream.set_read_timeout(Some(*WAIT_TIMEOUT))?;
     write!(stream, "GET {path}&watch=sse HTTP/1.0\r\nX-Consul-Token: {token}\r\n\r\n")?;
     let lines = BufReader::new(stream).lines().map_while(Result::ok);
     Ok(lines.filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok()))
@@ -93,7 +93,7 @@ fn keys_are_followed_across_a_restart_until_permissions_change_or_a_restore() ->
 
 #[test]
 fn the_cache_and_the_watches_of_a_client_agent_receive_only_the_changed_instances() -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let dir = harness::scratch("test-")?;
     let seen = dir.path().join("seen.json");
     let args = json!(["sh", "-c", format!("cat > {}", seen.display())]);
     let watch = format!(

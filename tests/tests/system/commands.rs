@@ -44,7 +44,7 @@ fn a_lock_is_exclusive_and_is_released() -> Result<()> {
         all.push(Child::start(&mut command(&cluster, &["lock", "mutex", script])?)?);
     }
     for child in &mut all {
-        let ended = child.wait_end(WAIT_TIMEOUT).context("a lock was never given back")?;
+        let ended = child.wait_end(*WAIT_TIMEOUT).context("a lock was never given back")?;
         ensure!(ended.success(), "{ended}");
     }
     ensure!(text(&out) == "begin\nend\n".repeat(3), "children overlapped: {}", text(&out));
@@ -59,14 +59,14 @@ fn a_lock_ends_with_a_signal_and_its_child_with_it() -> Result<()> {
     let started = cluster.dir().join("started");
     let script = "trap 'echo told > told; exit 3' TERM; echo x > started; while :; do sleep 0.1; done";
     let mut holder = Child::start(&mut command(&cluster, &["lock", "-child-exit-code", "held", script])?)?;
-    holder.wait_until(WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
+    holder.wait_until(*WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
     // A second contender cannot acquire the held lock.
     let other = command(&cluster, &["lock", "-timeout", "500ms", "held", "echo x > stolen"])?.output()?;
     let err = String::from_utf8_lossy(&other.stderr).into_owned();
     ensure!(other.status.code() == Some(1) && err.contains("timeout during lock acquisition"), "{err}");
     ensure!(!cluster.dir().join("stolen").exists(), "two held it");
     holder.signal(Signal::TERM)?;
-    let ended = holder.wait_end(WAIT_TIMEOUT).context("the holder does not end")?;
+    let ended = holder.wait_end(*WAIT_TIMEOUT).context("the holder does not end")?;
     ensure!(ended.code() == Some(2), "{ended}");
     ensure!(text(&cluster.dir().join("told")) == "told\n", "the child was not asked to end");
     let next = command(&cluster, &["lock", "-timeout", "30s", "held", "true"])?.output()?;
@@ -80,11 +80,11 @@ fn a_child_ends_when_its_lock_is_taken_away() -> Result<()> {
     let started = cluster.dir().join("started");
     let script = "echo x > started; while :; do sleep 0.1; done";
     let mut holder = Child::start(&mut command(&cluster, &["lock", "lost", script])?)?;
-    holder.wait_until(WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
+    holder.wait_until(*WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
     let sessions = cluster.nodes[0].get("/v1/session/list").context("no sessions")?;
     let id = sessions[0]["ID"].as_str().context("no session")?.to_owned();
     ensure!(cluster.nodes[0].call("PUT", &format!("/v1/session/destroy/{id}"), "").status == 200);
-    let ended = holder.wait_end(WAIT_TIMEOUT).context("it goes on without the lock")?;
+    let ended = holder.wait_end(*WAIT_TIMEOUT).context("it goes on without the lock")?;
     ensure!(ended.success(), "{ended}");
     Ok(())
 }
@@ -107,7 +107,7 @@ fn a_semaphore_enforces_its_limit() -> Result<()> {
     ensure!(lines(&begun) == 2, "a third got a place");
     std::fs::write(&go, "")?;
     for child in &mut all {
-        ensure!(child.wait_end(WAIT_TIMEOUT).context("a place was never given back")?.success());
+        ensure!(child.wait_end(*WAIT_TIMEOUT).context("a place was never given back")?.success());
     }
     ensure!(lines(&cluster.dir().join("done")) == 3, "not all had their turn");
     Ok(())
@@ -120,17 +120,17 @@ fn a_watch_calls_its_child_on_every_change() -> Result<()> {
     let script = "cat >> seen; echo $CONSUL_INDEX >> indexes";
     let mut watch = Child::start(&mut command(&cluster, &["watch", "-type", "key", "-key", "w", script])?)?;
     watch
-        .wait_until(WAIT_TIMEOUT, || text(&seen).contains("null").then_some(()))
+        .wait_until(*WAIT_TIMEOUT, || text(&seen).contains("null").then_some(()))
         .context("the first call")?;
     for (n, value) in [(2, "one"), (3, "two")] {
         ensure!(cluster.nodes[0].call("PUT", "/v1/kv/w", value).status == 200);
         watch
-            .wait_until(WAIT_TIMEOUT, || (lines(&called) == n).then_some(()))
+            .wait_until(*WAIT_TIMEOUT, || (lines(&called) == n).then_some(()))
             .context("a call for a change")?;
     }
     ensure!(text(&seen).lines().last().is_some_and(|l| l.contains(r#""Value":"dHdv""#)), "{}", text(&seen));
     watch.signal(Signal::INT)?;
-    ensure!(watch.wait_end(WAIT_TIMEOUT).context("it does not end")?.success());
+    ensure!(watch.wait_end(*WAIT_TIMEOUT).context("it does not end")?.success());
     let indexes: Vec<u64> = text(&called).lines().filter_map(|l| l.parse().ok()).collect();
     ensure!(indexes.len() == 3 && indexes.is_sorted(), "{indexes:?}");
     Ok(())
@@ -142,9 +142,9 @@ fn a_signal_ends_a_watch_and_the_child_that_runs_without_an_error() -> Result<()
     let started = cluster.dir().join("started");
     let script = "echo x > started; while :; do sleep 0.1; done";
     let mut watch = Child::start(&mut command(&cluster, &["watch", "-type", "key", "-key", "w", script])?)?;
-    watch.wait_until(WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
+    watch.wait_until(*WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
     watch.signal(Signal::INT)?;
-    let ended = watch.wait_end(WAIT_TIMEOUT).context("it does not end")?;
+    let ended = watch.wait_end(*WAIT_TIMEOUT).context("it does not end")?;
     ensure!(ended.success(), "{ended}");
     Ok(())
 }

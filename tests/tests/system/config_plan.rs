@@ -253,9 +253,8 @@ fn plans_come_true(seed: u64) -> Result<()> {
 
 #[test]
 fn a_plan_predicts_what_explain_says_after_the_write() -> Result<()> {
-    let number = |name: &str, default: u64| std::env::var(name).map_or(Ok(default), |text| text.parse());
-    let first = number("PRAETOR_SIM_FIRST_SEED", 0)?;
-    (first..first + number("PRAETOR_PLAN_SEEDS", 2)?)
+    let first = harness::seed();
+    (first..first + harness::number("PRAETOR_PLAN_SEEDS", 2))
         .try_for_each(|seed| plans_come_true(seed).with_context(|| format!("seed {seed}")))
 }
 

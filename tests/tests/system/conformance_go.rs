@@ -2,12 +2,11 @@
 //!
 //! `tests/conformance/known_gaps.tsv` lists the expected failures (package, test and reason, tab-separated). It is an error if a
 //! listed test passes or an unlisted one fails. Tests whose reason starts with `waits forever:` are not run, since they have no
-//! timeout. `PRAETOR_GO_RUN`, a regular expression for Go's `-run`, selects tests. The test reports a skip without Go or its module
-//! proxy.
+//! timeout. `PRAETOR_GO_RUN`, a regular expression for Go's `-run`, selects tests.
 
 use anyhow::{Context, Result, bail, ensure};
 use harness::{
-    process::{binary, clean_command, downloading_command},
+    process::{binary, clean_command},
     tools::client,
 };
 use serde::Deserialize;
@@ -70,27 +69,16 @@ fn go_client_suite() -> Result<()> {
 #[test]
 fn go_client_timed_tests() -> Result<()> {
     let ran = suite(&PACKAGES[..1], Some(&format!("^({})$", TIMED.join("|"))), &[])?;
-    ensure!(ran.is_none_or(|count| count == TIMED.len()), "{ran:?} of {TIMED:?} ran");
+    ensure!(ran == TIMED.len(), "{ran} of {TIMED:?} ran");
     Ok(())
 }
 
-/// Runs the Go test packages. Returns the number of tests run, or `None` if Go is not installed.
-fn suite(packages: &[(&str, &str, &[&str])], only: Option<&str>, skipped: &[&str]) -> Result<Option<usize>> {
-    let _permit = harness::load::deployment();
+/// Runs the Go test packages. Returns the number of tests run.
+fn suite(packages: &[(&str, &str, &[&str])], only: Option<&str>, skipped: &[&str]) -> Result<usize> {
     let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
-    if client("go").is_none() {
-        return Ok(None);
-    }
-    // Download the Go modules first: the module cache may have been cleared, and the tests run without an HTTP proxy.
-    let mut download = downloading_command(Path::new("go"));
-    let out = download
-        .args(["list", "-deps", "-test"])
-        .args(PACKAGES.map(|p| p.1))
-        .current_dir(&module)
-        .output()?;
-    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    client("go")?;
     let gaps = gaps(&fs::read_to_string(module.join("known_gaps.tsv"))?)?;
-    let scratch = tempfile::tempdir()?;
+    let scratch = harness::scratch("test-")?;
     let path = search_path(scratch.path())?;
 
     let (mut problems, mut counts) = (Vec::new(), BTreeMap::new());
@@ -149,7 +137,7 @@ fn suite(packages: &[(&str, &str, &[&str])], only: Option<&str>, skipped: &[&str
     if !problems.is_empty() {
         bail!("{} problems:\n{}", problems.len(), problems.join("\n"));
     }
-    Ok(Some(seen.len()))
+    Ok(seen.len())
 }
 
 /// A `PATH` value whose first directory provides our binary under the name `consul`.

@@ -67,7 +67,7 @@ fn sessions_end_in_time_and_with_their_node() -> Result<()> {
     })?
     .0;
     ensure!(over > Duration::from_secs(19), "ended after {over:?}");
-    ensure!(begun.elapsed() < WAIT_TIMEOUT && lives(server, &kept) == Some(true), "the renewed one ended");
+    ensure!(begun.elapsed() < *WAIT_TIMEOUT && lives(server, &kept) == Some(true), "the renewed one ended");
     ensure!(server.call("GET", "/v1/kv/gone", "").status == 404, "its key is still there");
     let late = server.call("PUT", &format!("/v1/session/renew/{left}"), "");
     ensure!(late.status == 404 && late.body.contains("not found"), "{}", late.body);
@@ -157,7 +157,7 @@ fn message(stream: &mut impl BufRead) -> Result<(String, String)> {
 
 fn follow(node: &Node, path: &str, last: Option<impl std::fmt::Display>) -> Result<BufReader<TcpStream>> {
     let mut stream = TcpStream::connect(node.http())?;
-    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    stream.set_read_timeout(Some(*WAIT_TIMEOUT))?;
     let last = last.map_or(String::new(), |id| format!("Last-Event-ID: {id}\r\n"));
     write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\n{last}\r\n")?;
     Ok(BufReader::new(stream))
@@ -270,7 +270,6 @@ fn namespaces_and_partitions_are_made_used_and_removed() -> Result<()> {
 /// Unthrottled clients flood all servers for much longer than an election timeout.
 #[test]
 fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
-    let _permit = harness::load::exclusive();
     use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
     const FLOOD: Duration = Duration::from_secs(6);
     let mut cluster = Cluster::new(3, 0)?;

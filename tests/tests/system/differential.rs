@@ -1,31 +1,22 @@
 //! Generated requests and agent files, against Consul's recorded responses. See `tests/differential/README.md`.
 
-use crate::deployments::can_isolate;
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use harness::process::{binary, clean_command};
-use harness::tools::client;
-use std::{path::Path, process::Stdio};
+use harness::tools::{passes, python, script};
 
-fn run(script: &str, flags: &[&str]) -> Result<()> {
-    if !can_isolate(script) {
-        return Ok(());
-    }
-    let Some(tools) = client("python") else { return Ok(()) };
-    let mut command = clean_command(&tools.join("bin/python"));
-    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("differential").join(script));
-    let out = command.arg(binary()?).args(flags).stdin(Stdio::null()).output()?;
-    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&[out.stdout, out.stderr].concat()));
-    Ok(())
+fn run(name: &str, flags: &[&str]) -> Result<()> {
+    passes(script(&format!("differential/{name}"))?.arg(binary()?).args(flags))
 }
 
 #[test]
 fn a_rule_accepts_only_its_own_difference() -> Result<()> {
-    let Some(tools) = client("python") else { return Ok(()) };
-    let mut command = clean_command(&tools.join("bin/python"));
-    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("differential"));
-    let out = command.args(["-B", "-m", "unittest", "test_findings"]).output()?;
-    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    Ok(())
+    let mut command = clean_command(&python()?);
+    passes(command.current_dir(harness::in_tests("differential")).args([
+        "-B",
+        "-m",
+        "unittest",
+        "test_findings",
+    ]))
 }
 
 #[test]

@@ -140,7 +140,7 @@ fn servers_a_round_trip_of_100_ms_apart_answer_everything() -> Result<()> {
                 cluster.logs()
             );
         }
-        ensure!(begun.elapsed() < Duration::from_secs(5), "write {n} and its reads: {:?}", begun.elapsed());
+        harness::check_latency("a write and its reads", begun.elapsed(), Duration::from_secs(5))?;
     }
     ensure!(term(&cluster.nodes[0]) == Some(before), "elections without need\n{}", cluster.logs());
     drop(relays);

@@ -1,8 +1,7 @@
 //! Three datacenters federated only through mesh gateways: forming, remote reads and writes, gateway loss, a partition, certificate
 //! and key rotation, and a restart of the primary.
 //!
-//! With network namespaces, all three use the same private addresses, and a router forwards only the gateway ports. Otherwise the
-//! test reports that it runs a reduced version on loopback.
+//! All three use the same private addresses, and a router forwards only the gateway ports.
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, bail, ensure};
@@ -16,14 +15,12 @@ use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
-/// Set this variable to run the reduced version even where namespaces are available.
-const NO_NAMESPACES: &str = "PRAETOR_NO_NAMESPACES";
 /// How long a datacenter is cut off.
 const CUT: Duration = Duration::from_secs(60);
 const SERVERS: [&str; 5] = ["dc1-s1", "dc1-s2", "dc1-s3", "dc2-s1", "dc3-s1"];
@@ -141,7 +138,7 @@ fn under_load<T>(
 }
 
 fn servers_are_unreachable_directly(world: &World) -> Result<()> {
-    let Some(net) = &world.net else { return Ok(()) };
+    let net = &world.net;
     // Connect from dc2 to dc1's WAN interface, where an exposed server port would be.
     let reach = |ip: String, port: u16| {
         let addr: SocketAddr = format!("{ip}:{port}").parse()?;
@@ -254,13 +251,7 @@ fn leaf(world: &World, client: &str, service: &str) -> Result<PathBuf> {
 
 /// dc1 and dc3 reach a service of dc2 through the gateways. Each side presents a leaf from its own datacenter's CA.
 fn service(world: &mut World) -> Result<()> {
-    if Command::new("openssl").arg("version").output().is_err() {
-        harness::tools::skipped(
-            "openssl is not installed, so mesh traffic through the gateways is not tested",
-        );
-        return Ok(());
-    }
-    let at = format!("{}:9443", world.ip(2, 8)?);
+    let at = format!("{}:9443", world.of("dc2-c1")?.ip);
     let (dir, dc2) = (leaf(world, "dc2-c1", "db")?, world.of("dc2-c1")?);
     let shows =
         ["-cert", "leaf.pem", "-cert_chain", "leaf.pem", "-key", "leaf-key.pem", "-CAfile", "root.pem"];
@@ -364,23 +355,13 @@ fn gateways_die(world: &mut World) -> Result<()> {
 /// Partitions dc3, then heals the partition. Meanwhile dc1 and dc2 keep working, their requests to dc3 fail fast, and dc3 serves local
 /// requests.
 fn cut_off(world: &mut World) -> Result<()> {
-    let cut = |world: &mut World, cut: bool| -> Result<()> {
-        match &world.net {
-            Some(net) => net.cut(3, cut),
-            None => {
-                let signal = if cut { rustix::process::Signal::STOP } else { rustix::process::Signal::CONT };
-                world.of_mut("dc3-gw1")?.signal(signal)?;
-                world.of_mut("dc3-s1")?.signal(signal)
-            }
-        }
-    };
     let (_, before) = under_load(world, "dc1-c1", "/v1/kv/key?raw", "value", |_| {
         thread::sleep(Duration::from_secs(5));
         Ok(())
     })?;
     let ((), during) = under_load(world, "dc1-c1", "/v1/kv/key?raw", "value", |world| {
         let begun = now();
-        cut(world, true)?;
+        world.net.cut(3, true)?;
         let refused = || {
             let begun: Instant = now();
             let answer = world.of("dc1-c1").ok()?.call("GET", "/v1/catalog/nodes?dc=dc3", "");
@@ -390,13 +371,10 @@ fn cut_off(world: &mut World) -> Result<()> {
         ensure!(answer.body.contains("Remote DC has no server currently reachable"), "{answer:?}");
         println!("dc3 cut off: refused at once after {took:?}");
         // Writes of global data fail with an explanation until the primary is reachable. Everything else keeps working in dc3.
-        if world.net.is_some() {
-            let three = world.of("dc3-c1")?;
-            three.put("/v1/kv/alone", "mine")?;
-            let entry =
-                three.get("/v1/config/service-defaults/web").context("replicated entries are kept")?;
-            ensure!(entry["Protocol"] == "http", "{entry}");
-        }
+        let three = world.of("dc3-c1")?;
+        three.put("/v1/kv/alone", "mine")?;
+        let entry = three.get("/v1/config/service-defaults/web").context("replicated entries are kept")?;
+        ensure!(entry["Protocol"] == "http", "{entry}");
         while begun.elapsed() < CUT {
             ensure!(
                 world.of("dc2-c1")?.call("GET", "/v1/kv/key?raw&dc=dc1", "").body == "value",
@@ -407,7 +385,7 @@ fn cut_off(world: &mut World) -> Result<()> {
         world
             .of("dc1-c1")?
             .put("/v1/config", r#"{"Kind": "service-defaults", "Name": "meanwhile", "Protocol": "grpc"}"#)?;
-        cut(world, false)
+        world.net.cut(3, false)
     })?;
     println!(
         "local reads before: {}, p99 {:?}; while dc3 was away: {}, p99 {:?}",
@@ -428,7 +406,7 @@ fn cut_off(world: &mut World) -> Result<()> {
 /// A read over a high-latency link costs one round trip.
 fn high_latency_link(world: &mut World) -> Result<()> {
     const READS: u64 = 300;
-    let Some(line) = &world.line else { return Ok(()) };
+    let line = world.line.as_ref().context("no relay")?;
     world.of("dc2-c1")?.put("/v1/kv/line", "here")?;
     let leader = world.of("dc1-s1")?;
     let found = || leader.call("GET", "/v1/kv/line?raw&stale&dc=dc2", "").body == "here";
@@ -535,13 +513,7 @@ fn misconfigurations(world: &mut World) -> Result<()> {
     world.of_mut("dc3-lost")?.kill();
 
     // A server that presents a client certificate is rejected, with an error that names the actual and the expected identity.
-    let dc1 = format!("{}:{GATEWAY_PORT}", world.of("dc1-gw1")?.ip);
-    let way = if world.net.is_some() {
-        world.net.as_ref().map(|n| format!("{}:{GATEWAY_PORT}", n.wan(1)))
-    } else {
-        Some(dc1)
-    };
-    let way = format!("primary_gateways = [{:?}]", way.context("gateway")?);
+    let way = format!("primary_gateways = [\"{}:{GATEWAY_PORT}\"]", world.net.wan(1));
     world.agent(3, "client", 17, 1, &["-hcl".to_owned(), way])?;
     world.certificate("dc3-client", &["-client", "-dc", "dc4"])?;
     let client = world.of_mut("dc3-client")?;
@@ -586,7 +558,7 @@ type Step<'a> = (&'a str, &'a dyn Fn(&mut World) -> Result<()>);
 
 #[test]
 fn datacenters_federate_through_gateways_only() -> Result<()> {
-    let mut world = World::new(std::env::var_os(NO_NAMESPACES).is_none())?;
+    let mut world = World::new()?;
     let begun = now();
     world.start()?;
     formed(&world)?;

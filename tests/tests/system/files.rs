@@ -5,16 +5,14 @@ use harness::{
     cluster::{query_dns, wait_for},
     process::{Child, binary, call, clean_command, free_ports},
 };
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 use std::{
     ffi::OsStr,
     fs::File,
     net::{SocketAddr, TcpStream},
-    os::{fd::AsFd, unix::ffi::OsStrExt as _},
+    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
-    thread,
+    process::{Output, Stdio},
 };
 use tempfile::TempDir;
 
@@ -60,7 +58,7 @@ struct Agent {
 impl Agent {
     /// Starts the agent with the files that `write` puts into its configuration directory.
     fn start(write: impl FnOnce(&Path) -> Result<()>) -> Result<Self> {
-        let (dir, binary, p) = (tempfile::tempdir()?, binary()?, free_ports(4)?);
+        let (dir, binary, p) = (harness::scratch("test-")?, binary()?, free_ports(4)?);
         let conf = dir.path().join("conf");
         std::fs::create_dir(&conf)?;
         write(&conf)?;
@@ -207,48 +205,11 @@ fn values_are_stored_byte_for_byte() -> Result<()> {
     Ok(())
 }
 
-/// A process in its own network namespace, which has only loopback addresses.
-pub(crate) struct IsolatedProcess(Child, File);
-
-impl IsolatedProcess {
-    /// Runs `binary` in a new network namespace. Returns `None` if namespaces are unavailable.
-    pub(crate) fn start(binary: &Path, args: &[&str], setup: &str) -> Result<Option<Self>> {
-        let allowed = Command::new("unshare").args(["-n", "true"]).output();
-        if !allowed.is_ok_and(|out| out.status.success()) {
-            harness::tools::skipped("network namespaces need root");
-            return Ok(None);
-        }
-        let mut command = clean_command(Path::new("unshare"));
-        let script = format!("ip link set lo up && {setup} && echo ready && exec \"$0\" \"$@\"");
-        command.args(["-n", "sh", "-c", &script]).arg(binary).args(args);
-        let log = tempfile::NamedTempFile::new()?;
-        let mut process = command.stdin(Stdio::null()).stdout(log.reopen()?).stderr(Stdio::null()).spawn()?;
-        let id = process.id();
-        let ready = || std::fs::read_to_string(log.path()).ok()?.starts_with("ready").then_some(());
-        if let Err(e) = wait_for("a network", ready) {
-            let _ended = process.kill().and_then(|()| process.wait());
-            return Err(e);
-        }
-        let space = File::open(format!("/proc/{id}/ns/net"))?;
-        Ok(Some(Self(process.into(), space)))
-    }
-
-    /// Runs `work` in the process's network namespace.
-    pub(crate) fn within<T: Send>(&self, work: impl FnOnce() -> Option<T> + Send) -> Option<T> {
-        let work = || {
-            move_into_link_name_space(self.1.as_fd(), Some(LinkNameSpaceType::Network)).ok()?;
-            work()
-        };
-        thread::scope(|scope| scope.spawn(work).join()).ok().flatten()
-    }
-}
-
 #[test]
 fn wildcard_addresses_are_those_of_both_families() -> Result<()> {
-    if !harness::tools::has_ipv6() {
-        return Ok(());
-    }
-    let (binary, dir) = (binary()?, tempfile::tempdir()?);
+    harness::needs::ensure_own_network()?;
+    harness::federation::run("ip", &["-6", "addr", "add", "fd00::1/128", "dev", "lo", "nodad"])?;
+    let (binary, dir) = (binary()?, harness::scratch("test-")?);
     let data = dir.path().display().to_string();
     for client in ["0.0.0.0", "::"] {
         let args = [
@@ -261,23 +222,21 @@ fn wildcard_addresses_are_those_of_both_families() -> Result<()> {
             "-data-dir",
             &data,
         ];
-        let address = "ip -6 addr add fd00::1/128 dev lo nodad";
-        let Some(agent) = IsolatedProcess::start(&binary, &args, address)? else { return Ok(()) };
+        let _agent = Child::start(clean_command(&binary).args(args).stdin(Stdio::null()))?;
         for host in ["127.0.0.1", "::1"] {
             let at = |port: u16| Ok::<_, anyhow::Error>(SocketAddr::new(host.parse()?, port));
             let (http, dns) = (at(8500)?, at(8600)?);
             let led = || (call(http, "GET", "/v1/catalog/nodes", "", "").body.len() > 4).then_some(());
-            wait_for("HTTP", || agent.within(led)).with_context(|| format!("-client {client}: {http}"))?;
-            let lookup = || agent.within(|| query_dns(dns, "consul.service.consul").ok());
+            wait_for("HTTP", led).with_context(|| format!("-client {client}: {http}"))?;
+            let lookup = || query_dns(dns, "consul.service.consul").ok();
             wait_for("DNS", lookup).with_context(|| format!("-client {client}: {dns}"))?;
         }
         for host in ["127.0.0.1", "fd00::1"] {
             for port in [8300, 8301, 8302] {
                 let at = SocketAddr::new(host.parse()?, port);
-                ensure!(agent.within(|| TcpStream::connect(at).ok()).is_some(), "nobody listens at {at}");
+                ensure!(TcpStream::connect(at).is_ok(), "nobody listens at {at}");
             }
         }
-        drop(agent.0);
     }
     Ok(())
 }

@@ -2,10 +2,10 @@
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
+use harness::cluster::WAIT_TIMEOUT;
 use harness::{
     cluster::wait_for,
     process::{Child, HttpResponse, binary, call, clean_command, free_ports, now},
-    tools::has_ipv6,
 };
 use rustix::process::Signal;
 use rustls::{
@@ -22,11 +22,8 @@ use std::{
     process::{Output, Stdio},
     sync::Arc,
     thread,
-    time::Duration,
 };
 use tempfile::TempDir;
-
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn local(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
@@ -43,7 +40,7 @@ struct Agent {
 
 impl Agent {
     fn start(federates: bool) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("gateway-").tempdir()?;
+        let dir = harness::scratch("gateway-")?;
         let binary = binary()?;
         let certificates: [&[&str]; 2] = [&["ca", "create"], &["cert", "create", "-server", "-node", "n1"]];
         for args in certificates {
@@ -208,8 +205,8 @@ fn tls_client(gateway: SocketAddr, name: &str) -> Result<StreamOwned<ClientConne
     let config =
         ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
     let config = Arc::new(config.with_no_client_auth());
-    let stream = TcpStream::connect_timeout(&gateway, WAIT_TIMEOUT)?;
-    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    let stream = TcpStream::connect_timeout(&gateway, *WAIT_TIMEOUT)?;
+    stream.set_read_timeout(Some(*WAIT_TIMEOUT))?;
     Ok(StreamOwned::new(ClientConnection::new(config, name.to_owned().try_into()?)?, stream))
 }
 
@@ -333,7 +330,6 @@ fn tls_passes_by_name_and_routes_follow_the_catalog() -> Result<()> {
     ensure!(refused.contains("UnrecognisedName"), "{refused}");
 
     outlives_the_agent(&mut agent, &gateway, &name, two)?;
-    all_addresses(&agent)?;
     drains(&agent, &mut gateway)
 }
 
@@ -404,7 +400,7 @@ fn a_new_process_takes_over_and_the_old_one_drains() -> Result<()> {
     open.write_all(b"still")?;
     ensure!(read_text(&mut open, 5)? == "still");
     drop(open);
-    ensure!(old.child.wait_end(WAIT_TIMEOUT).context("the old process does not end")?.success());
+    ensure!(old.child.wait_end(*WAIT_TIMEOUT).context("the old process does not end")?.success());
     ensure!(agent.get("/v1/agent/service/gw").is_some() && new.ask("/ready").status == 200);
     moves_to(&agent, &new, "two").map(drop)
 }
@@ -464,10 +460,12 @@ fn outlives_the_agent(agent: &mut Agent, gateway: &Gateway, name: &str, two: u16
 }
 
 /// A gateway with an unspecified address binds both IPv4 and IPv6. It notifies the service manager once it accepts connections.
-fn all_addresses(agent: &Agent) -> Result<()> {
+#[test]
+fn an_unspecified_address_binds_both_families() -> Result<()> {
+    let agent = Agent::start(false)?;
     let (port, socket) = (free_ports(1)?[0], agent.dir.path().join("notify"));
     let manager = UnixDatagram::bind(&socket)?;
-    manager.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    manager.set_read_timeout(Some(*WAIT_TIMEOUT))?;
     let mut command = clean_command(&agent.binary);
     command
         .args(["connect", "gateway", "-mesh", "-register", "-service", "everywhere"])
@@ -483,13 +481,11 @@ fn all_addresses(agent: &Agent) -> Result<()> {
     let first = hears()?;
     ensure!(first.starts_with("READY=1\n"), "{first}");
     TcpStream::connect(local(port)).context("IPv4")?;
-    if has_ipv6() {
-        TcpStream::connect((Ipv6Addr::LOCALHOST, port)).context("IPv6")?;
-    }
+    TcpStream::connect((Ipv6Addr::LOCALHOST, port)).context("IPv6")?;
     gateway.signal(Signal::TERM)?;
     let last = hears()?;
     ensure!(last.starts_with("STOPPING=1\n"), "{last}");
-    ensure!(gateway.wait_end(WAIT_TIMEOUT).context("it does not end")?.success());
+    ensure!(gateway.wait_end(*WAIT_TIMEOUT).context("it does not end")?.success());
     Ok(())
 }
 
@@ -509,7 +505,7 @@ fn drains(agent: &Agent, gateway: &mut Gateway) -> Result<()> {
     ensure!(read_text(&mut open, 10)? == "last words");
     let closed = now();
     drop(open);
-    let status = gateway.child.wait_end(WAIT_TIMEOUT).context("it does not end")?;
+    let status = gateway.child.wait_end(*WAIT_TIMEOUT).context("it does not end")?;
     ensure!(status.success(), "{status}\n{}", gateway.logged());
     println!("it ended {:?} after its last tunnel", closed.elapsed());
     ensure!(

@@ -161,7 +161,7 @@ fn tokens_replicate(from: &Datacenter, to: &Datacenter) -> Result<()> {
 
 #[test]
 fn two_datacenters_join_through_their_gateways() -> Result<()> {
-    let dir: TempDir = tempfile::Builder::new().prefix("federation-").tempdir()?;
+    let dir: TempDir = harness::scratch("federation-")?;
     let made = clean_command(&binary()?).args(["tls", "ca", "create"]).current_dir(dir.path()).output()?;
     ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let mut one = Datacenter::start(dir.path(), "one", None)?;

@@ -3,7 +3,6 @@
 mod resources;
 
 use anyhow::{Context, Result, ensure};
-use harness::tools::skipped;
 use harness::{
     cluster::{WAIT_TIMEOUT, query_dns, wait_for},
     process::{Child, HttpResponse, binary, call, clean_command, free_ports},
@@ -33,7 +32,7 @@ struct Agent {
 
 impl Agent {
     fn new() -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("host-").tempdir()?;
+        let dir = harness::scratch("host-")?;
         let ports = free_ports(4)?;
         let at = |i: usize| SocketAddr::from(([127, 0, 0, 1], ports[i]));
         let text = format!(
@@ -100,7 +99,7 @@ impl Agent {
     fn ends(&mut self) -> Result<Option<i32>> {
         let process = self.process.as_mut().context("not running")?;
         Ok(process
-            .wait_end(WAIT_TIMEOUT)
+            .wait_end(*WAIT_TIMEOUT)
             .with_context(|| format!("it does not end:\n{}", self.log()))?
             .code())
     }
@@ -202,16 +201,10 @@ fn a_new_directory_takes_the_pid_file_and_a_second_agent_leaves_it_alone() -> Re
     Ok(())
 }
 
-/// Returns a wrapper command that makes the given system calls fail, or `None` if that is unsupported.
-fn refusing(calls: &str) -> Option<[&str; 3]> {
+/// Returns a wrapper command that makes the given system calls fail.
+fn refusing(calls: &str) -> [&str; 3] {
     const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/host/refuse.py");
-    let before = ["python3", SCRIPT, calls];
-    let works = Command::new(before[0]).args(&before[1..]).arg("true").output();
-    if works.is_ok_and(|out| out.status.success()) {
-        return Some(before);
-    }
-    skipped("Python or filters of system calls are not to be had, so none are refused");
-    None
+    ["python3", SCRIPT, calls]
 }
 
 #[test]
@@ -221,7 +214,7 @@ fn a_server_runs_without_optional_system_calls() -> Result<()> {
         "flock=ENOLCK,recvmmsg=ENOSYS,sendmmsg=ENOSYS,fallocate=ENOSYS",
         "flock=EPERM,recvmmsg=EPERM,sendmmsg=EPERM,fallocate=EINVAL",
     ] {
-        let Some(before) = refusing(calls) else { return Ok(()) };
+        let before = refusing(calls);
         let mut agent = Agent::new()?;
         agent.start(&before, &["-server", "-bootstrap-expect", "1"])?;
         agent.writes().context(calls)?;
@@ -240,7 +233,7 @@ fn a_server_runs_without_optional_system_calls() -> Result<()> {
 
 #[test]
 fn a_server_whose_log_cannot_be_synced_acknowledges_nothing_and_ends() -> Result<()> {
-    let Some(before) = refusing("fdatasync=EINVAL") else { return Ok(()) };
+    let before = refusing("fdatasync=EINVAL");
     let mut agent = Agent::new()?;
     agent.start(&before, &["-server", "-bootstrap-expect", "1"])?;
     ensure!(agent.ends()? == Some(1), "{}", agent.log());
@@ -271,11 +264,6 @@ fn a_directory_that_cannot_be_synced_does_not_keep_a_server_from_starting() -> R
         "-e",
         "inject=fsync:error=EINVAL",
     ];
-    if !Command::new(before[0]).args(&before[1..]).arg("true").output().is_ok_and(|out| out.status.success())
-    {
-        skipped("strace is not installed or may not trace, so no fsync is refused");
-        return Ok(());
-    }
     agent.start(&before, &["-server", "-bootstrap-expect", "1"])?;
     agent.writes()?;
     ensure!(agent.log().contains("this file system cannot sync directories"), "{}", agent.log());

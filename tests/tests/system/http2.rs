@@ -4,8 +4,8 @@ use crate::secured::{MANAGEMENT, PROMETHEUS, configure, metric, start};
 use anyhow::{Result, ensure};
 use harness::{
     cluster::{Cluster, wait_for},
-    process::{downloading_command, free_ports},
-    tools::client,
+    process::{clean_command, free_ports},
+    tools::{client, passes},
 };
 use std::{path::Path, process::Command};
 
@@ -17,15 +17,9 @@ fn server(settings: &str) -> Result<(Cluster, u16)> {
     ))
 }
 
-fn passes(command: &mut Command) -> Result<()> {
-    let out = command.output()?;
-    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&[out.stdout, out.stderr].concat()));
-    Ok(())
-}
-
 #[test]
 fn h2spec_passes() -> Result<()> {
-    let Some(tools) = client("h2spec") else { return Ok(()) };
+    let tools = client("h2spec")?;
     // One case opens 251 streams. At the default limit they would refuse the next case's connection, until the agent sees theirs close.
     let (cluster, port) =
         server("tls { https { verify_incoming = false } } limits { http_max_conns_per_client = 1000 }")?;
@@ -39,10 +33,10 @@ fn h2spec_passes() -> Result<()> {
 
 #[test]
 fn the_go_client_multiplexes_within_its_limit() -> Result<()> {
-    let Some(_) = client("go") else { return Ok(()) };
+    client("go")?;
     let (cluster, port) = server("limits { http_max_conns_per_client = 20 }")?;
     passes(
-        downloading_command(Path::new("go"))
+        clean_command(Path::new("go"))
             .args(["test", "-count=1", "-timeout=2m", "./http2"])
             .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance"))
             .env("CONSUL_HTTP_ADDR", format!("https://127.0.0.1:{port}"))

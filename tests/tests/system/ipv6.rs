@@ -3,9 +3,9 @@
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::wait_for,
-    federation::Net,
+    needs::ensure_own_network,
     process::{Child, binary, call, clean_command},
-    tools::{envoy, has_ipv6, installed, skipped},
+    tools::envoy,
 };
 use serde_json::{Value, json};
 use std::{
@@ -20,66 +20,52 @@ const CLIENT: &str = "fd00::3";
 
 #[test]
 fn a_datacenter_works_without_ipv4() -> Result<()> {
-    let Ok((_net, space)) = Net::isolated("ipv6") else {
-        skipped("network namespaces need root");
-        return Ok(());
-    };
-    if !has_ipv6() || !installed("dig", "-v") {
-        return Ok(());
-    }
-    let (binary, dir) = (binary()?, tempfile::tempdir()?);
-    space.within(|| {
-        output("ip", "addr del 127.0.0.1/8 dev lo")?;
-        let addresses = SERVERS.into_iter().chain([CLIENT]);
-        let _agents = addresses.map(|ip| start(&binary, dir.path(), ip)).collect::<Result<Vec<_>>>()?;
-        check().with_context(|| std::fs::read_to_string(dir.path().join("log")).unwrap_or_default())
-    })
+    ensure_own_network()?;
+    let (binary, dir) = (binary()?, harness::scratch("test-")?);
+    output("ip", "addr del 127.0.0.1/8 dev lo")?;
+    let addresses = SERVERS.into_iter().chain([CLIENT]);
+    let _agents = addresses.map(|ip| start(&binary, dir.path(), ip)).collect::<Result<Vec<_>>>()?;
+    check().with_context(|| std::fs::read_to_string(dir.path().join("log")).unwrap_or_default())
 }
 
 /// A proxy registered without an address must listen both at its node's address, where it is dialed, and at 127.0.0.1 for health checks.
 #[test]
 fn proxies_listen_at_the_ipv6_address_of_their_node() -> Result<()> {
-    let Ok((_net, space)) = Net::isolated("ipv6-mesh") else {
-        skipped("network namespaces need root");
-        return Ok(());
-    };
-    let (true, Some(envoy)) = (has_ipv6(), envoy()) else { return Ok(()) };
-    let (binary, dir) = (binary()?, tempfile::tempdir()?);
+    ensure_own_network()?;
+    let envoy = envoy()?;
+    let (binary, dir) = (binary()?, harness::scratch("test-")?);
     let (log, envoy) = (dir.path().join("log"), envoy.to_string_lossy());
     let run = |args: &str| spawn(clean_command(&binary).args(args.split(' ')), &log);
-    space.within(|| {
-        output("ip", &format!("-6 addr add {CLIENT}/128 dev lo nodad"))?;
-        let _agent = run(&format!("agent -dev -bind {CLIENT} -client 127.0.0.1"))?;
-        let http = SocketAddr::from(([127, 0, 0, 1], 8500));
-        // Both services use the agent's own HTTP API as their application.
-        for (name, upstream, port) in [("a", "b", 9001), ("b", "a", 9002)] {
-            let proxy = json!({"Upstreams": [{"DestinationName": upstream, "LocalBindPort": port}]});
-            let service =
-                json!({"Name": name, "Port": 8500, "Connect": {"SidecarService": {"Proxy": proxy}}});
-            let register = || call(http, "PUT", "/v1/agent/service/register", &service.to_string(), "");
-            wait_for("the registration", || (register().status == 200).then_some(()))?;
-        }
-        let _built_in = run("connect proxy -sidecar-for a")?;
-        let _envoy = run(&format!("connect envoy -sidecar-for b -envoy-binary {envoy}"))?;
-        let listener = json!({"Port": 9003, "Protocol": "tcp", "Services": [{"Name": "a"}]});
-        for (path, body) in [
-            ("/v1/config", json!({"Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener]})),
-            ("/v1/agent/service/register", json!({"Kind": "ingress-gateway", "Name": "edge", "Port": 9004})),
-        ] {
-            let answer = call(http, "PUT", path, &body.to_string(), "");
-            ensure!(answer.status == 200, "{path}: {}", answer.body);
-        }
-        let _gateway = run(&format!(
-            "connect envoy -gateway ingress -proxy-id edge -admin-bind 127.0.0.1:19001 -envoy-binary {envoy}"
-        ))?;
-        let local = |port| SocketAddr::new(http.ip(), port);
-        for address in [local(9001), local(9002), local(9003), SocketAddr::new(CLIENT.parse()?, 9003)] {
-            let through_mesh = || call(address, "GET", "/v1/status/leader", "", "");
-            wait_for(&format!("a call through {address}"), || (through_mesh().status == 200).then_some(()))
-                .with_context(|| std::fs::read_to_string(&log).unwrap_or_default())?;
-        }
-        Ok(())
-    })
+    output("ip", &format!("-6 addr add {CLIENT}/128 dev lo nodad"))?;
+    let _agent = run(&format!("agent -dev -bind {CLIENT} -client 127.0.0.1"))?;
+    let http = SocketAddr::from(([127, 0, 0, 1], 8500));
+    // Both services use the agent's own HTTP API as their application.
+    for (name, upstream, port) in [("a", "b", 9001), ("b", "a", 9002)] {
+        let proxy = json!({"Upstreams": [{"DestinationName": upstream, "LocalBindPort": port}]});
+        let service = json!({"Name": name, "Port": 8500, "Connect": {"SidecarService": {"Proxy": proxy}}});
+        let register = || call(http, "PUT", "/v1/agent/service/register", &service.to_string(), "");
+        wait_for("the registration", || (register().status == 200).then_some(()))?;
+    }
+    let _built_in = run("connect proxy -sidecar-for a")?;
+    let _envoy = run(&format!("connect envoy -sidecar-for b -envoy-binary {envoy}"))?;
+    let listener = json!({"Port": 9003, "Protocol": "tcp", "Services": [{"Name": "a"}]});
+    for (path, body) in [
+        ("/v1/config", json!({"Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener]})),
+        ("/v1/agent/service/register", json!({"Kind": "ingress-gateway", "Name": "edge", "Port": 9004})),
+    ] {
+        let answer = call(http, "PUT", path, &body.to_string(), "");
+        ensure!(answer.status == 200, "{path}: {}", answer.body);
+    }
+    let _gateway = run(&format!(
+        "connect envoy -gateway ingress -proxy-id edge -admin-bind 127.0.0.1:19001 -envoy-binary {envoy}"
+    ))?;
+    let local = |port| SocketAddr::new(http.ip(), port);
+    for address in [local(9001), local(9002), local(9003), SocketAddr::new(CLIENT.parse()?, 9003)] {
+        let through_mesh = || call(address, "GET", "/v1/status/leader", "", "");
+        wait_for(&format!("a call through {address}"), || (through_mesh().status == 200).then_some(()))
+            .with_context(|| std::fs::read_to_string(&log).unwrap_or_default())?;
+    }
+    Ok(())
 }
 
 fn spawn(command: &mut Command, log: &Path) -> Result<Child> {

@@ -284,13 +284,13 @@ fn browser(cluster: &Cluster) -> Result<()> {
         let text = fs::read_to_string(&stdout_file).ok()?;
         text.lines().map(str::trim).find(|line| line.starts_with("http://")).map(str::to_owned)
     };
-    let url = login.wait_until(WAIT_TIMEOUT, url).context("it says no address")?;
+    let url = login.wait_until(*WAIT_TIMEOUT, url).context("it says no address")?;
     let back = format!("/oidc/callback?code=c&state={}", agree(&url)?);
     let own = own.parse()?;
     ensure!(call(own, "GET", "/favicon.ico", "", "").status == 404);
     let page = call(own, "GET", &back, "", "");
     ensure!(page.status == 200 && page.body.contains("You are logged in"), "{page:?}");
-    ensure!(login.wait_end(WAIT_TIMEOUT).context("it does not end")?.success());
+    ensure!(login.wait_end(*WAIT_TIMEOUT).context("it does not end")?.success());
     let found = call(client.http(), "GET", "/v1/acl/token/self", "", &fs::read_to_string(&sink)?);
     ensure!(found.status == 200 && found.body.contains("token created via OIDC login"), "{found:?}");
     Ok(())

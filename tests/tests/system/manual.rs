@@ -1,26 +1,13 @@
 //! The tutorials and guides, whose commands `tests/manual/run.py` runs as they are written.
 
-use anyhow::{Result, ensure};
-use harness::process::{binary, clean_command};
-use harness::tools::{client, installed};
-use std::{ffi::OsString, path::Path, process::Stdio};
-
-use crate::deployments::can_isolate;
+use anyhow::Result;
+use harness::process::binary;
+use harness::tools::{client, passes, script_with};
+use std::{ffi::OsString, path::Path};
 
 fn run(script: &str, arguments: &[OsString]) -> Result<()> {
-    if !can_isolate(script) {
-        return Ok(());
-    }
-    let python = "/usr/bin/python3";
-    let tools = [(python, "--version"), ("curl", "--version"), ("dig", "-v"), ("jq", "--version")];
-    if !tools.iter().all(|(program, argument)| installed(program, argument)) {
-        return Ok(());
-    }
-    let mut command = clean_command(Path::new(python));
-    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("manual").join(script));
-    let out = command.arg(binary()?).args(arguments).stdin(Stdio::null()).output()?;
-    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&[out.stdout, out.stderr].concat()));
-    Ok(())
+    let mut command = script_with(Path::new("/usr/bin/python3"), &format!("manual/{script}"))?;
+    passes(command.arg(binary()?).args(arguments))
 }
 
 fn page(name: &str) -> OsString {
@@ -38,7 +25,6 @@ fn wrong_pages_fail() -> Result<()> {
 
 #[test]
 fn first_datacenter() -> Result<()> {
-    let _permit = harness::load::deployment();
     follow("tutorials/first-datacenter.md")
 }
 
@@ -49,9 +35,6 @@ fn kv() -> Result<()> {
 
 #[test]
 fn service_mesh() -> Result<()> {
-    if !installed("openssl", "version") {
-        return Ok(());
-    }
     follow("tutorials/service-mesh.md")
 }
 
@@ -62,18 +45,12 @@ fn register_services() -> Result<()> {
 
 #[test]
 fn forward_dns() -> Result<()> {
-    if !(installed("dnsmasq", "--version") && installed("dbus-daemon", "--version")) {
-        return Ok(());
-    }
-    let Some(resolved) = client("resolved") else { return Ok(()) };
+    let resolved = client("resolved")?;
     run("run.py", &[page("how-to/forward-dns.md"), "--resolved".into(), resolved.into()])
 }
 
 #[test]
 fn load_balancer() -> Result<()> {
-    if !installed("haproxy", "-v") {
-        return Ok(());
-    }
     follow("how-to/load-balancer.md")
 }
 

@@ -97,7 +97,7 @@ fn a_connection_survives_an_unread_body_or_announces_its_end() -> Result<()> {
         ("nothing", "Content-Length: 5\r\n\r\nx".to_owned(), 404, true),
     ] {
         let mut stream = TcpStream::connect(cluster.nodes[0].http())?;
-        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+        stream.set_read_timeout(Some(*WAIT_TIMEOUT))?;
         let mut reader = BufReader::new(stream.try_clone()?);
         stream.write_all(format!("PUT /v1/{path} HTTP/1.1\r\nHost: a\r\n{rest}").as_bytes())?;
         let head = response(&mut reader)?;
@@ -149,7 +149,7 @@ fn children_end_with_the_command_that_started_them() -> Result<()> {
     for signal in [Signal::TERM, Signal::HUP, Signal::QUIT] {
         let (mut lock, _, job) = start(&["lock", "job", JOB])?;
         lock.signal(signal)?;
-        lock.wait_end(WAIT_TIMEOUT).context("lock does not exit")?;
+        lock.wait_end(*WAIT_TIMEOUT).context("lock does not exit")?;
         ensure!(!is_running(&job), "{signal:?}: the job outlives the lock");
         ensure!(node.call("GET", "/v1/kv/job/.lock", "").status == 404, "{signal:?}: the lock is still held");
 
@@ -184,7 +184,7 @@ audit { enabled = true sink "all" { type = "file" format = "json" path = "./audi
 
 #[test]
 fn lines_for_the_journal_carry_a_priority() -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let dir = harness::scratch("test-")?;
     let path = dir.path().join("output");
     // Both flags make the agent exit with an error: the first before logging is set up, and the second afterwards.
     for (flag, message) in [("-log-level=loud", "==> "), ("-pid-file=.", "[ERROR]")] {
@@ -196,7 +196,7 @@ fn lines_for_the_journal_carry_a_priority() -> Result<()> {
                 .args(["agent", "-dev", flag])
                 .env("JOURNAL_STREAM", format!("{}:{}", journal.dev(), journal.ino()));
             Child::start(agent.stdout(output.try_clone()?).stderr(output))?
-                .wait_end(WAIT_TIMEOUT)
+                .wait_end(*WAIT_TIMEOUT)
                 .context("it started")?;
             let output = text(&path);
             let line = output.lines().find(|line| line.contains(message)).context("no error")?;
@@ -236,7 +236,7 @@ fn keyring_reports_each_datacenter() -> Result<()> {
 
 #[test]
 fn validate_refuses_a_service_zone_without_a_region() -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let dir = harness::scratch("test-")?;
     let file = dir.path().join("web.hcl");
     for block in [r#"locality { zone = "a" }"#, r#"connect { sidecar_service { locality { zone = "a" } } }"#]
     {
@@ -253,8 +253,8 @@ fn validate_refuses_a_service_zone_without_a_region() -> Result<()> {
 }
 
 #[test]
-fn validate_fails_for_what_stops_the_agent_at_startup() -> Result<()> {
-    let dir = tempfile::tempdir()?;
+fn validate_fails_only_for_what_no_flag_or_stored_state_makes_right() -> Result<()> {
+    let dir = harness::scratch("test-")?;
     let file = dir.path().join("agent.hcl");
     let validate = |text: &str| -> Result<(bool, String)> {
         fs::write(&file, format!("data_dir = {:?}\nbind_addr = \"127.0.0.1\"\n{text}", dir.path()))?;
@@ -277,6 +277,20 @@ fn validate_fails_for_what_stops_the_agent_at_startup() -> Result<()> {
         ensure!(!is_valid && output.contains(cause) && output.contains("agent.hcl, line 3"), "{output}");
     }
     ensure!(validate(&sidecar(9000))?.0);
+    for (text, remedy) in [
+        (
+            r#"service { name = "db" check { args = ["true"] interval = "1s" } }"#,
+            "-enable-local-script-checks",
+        ),
+        (r#"check { name = "disk" service_id = "web" ttl = "1m" }"#, "registered through the API"),
+    ] {
+        let (is_valid, output) = validate(text)?;
+        ensure!(is_valid && output.contains(remedy) && output.contains("agent.hcl, line 3"), "{output}");
+        let (is_valid, output) = validate(&format!("{text}\nservices {{ port = 80 }}"))?;
+        ensure!(!is_valid && output.contains("agent.hcl, line 4"), "a warning hides an error: {output}");
+    }
+    let (is_valid, output) = validate(r#"server = true connect { ca_config { leaf_cert_ttl = "10m" } }"#)?;
+    ensure!(is_valid && output.contains("no CA can be created"), "{output}");
     let (is_valid, output) = validate(
         r#"config_entries { bootstrap { kind = "service-splitter" name = "a" splits { weight = 100 } } }"#,
     )?;

@@ -2,10 +2,8 @@
 
 use anyhow::{Context, Result, ensure};
 use harness::process::{binary, k8s_binary, packaging_environment, xtask_binary};
-use harness::tools::{installed, skipped};
 use std::{
     fs,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::{Command, Output},
 };
@@ -39,17 +37,9 @@ fn run(program: &str, args: &[&str]) -> Result<String> {
     works(&format!("{program} {}", args.join(" ")), &out)
 }
 
-/// Whether all these programs can be run. Reports a skip for a missing one.
-fn have(programs: &[&str]) -> bool {
-    programs.iter().all(|program| installed(program, "--version"))
-}
-
 #[test]
 fn packages_are_the_same_bytes_each_time_and_are_installed_used_and_purged() -> Result<()> {
-    if !have(&["dpkg-deb", "readelf", "strip", "tar", "gzip"]) {
-        return Ok(());
-    }
-    let dir = tempfile::Builder::new().prefix("packages-").tempdir()?;
+    let dir = harness::scratch("packages-")?;
     let at = |name: &str| dir.path().join(name).display().to_string();
     let program = at("praetor");
     run("strip", &["-o", &program, &binary()?.display().to_string()])?;
@@ -75,11 +65,6 @@ fn packages_are_the_same_bytes_each_time_and_are_installed_used_and_purged() -> 
     }
 
     // Install into an overlay of the root file system, so that all changes land in a directory that can be inspected.
-    let network = Command::new("unshare").args(["-mnpf", "ip", "link", "set", "lo", "up"]).output();
-    if fs::metadata("/proc/self")?.uid() != 0 || !network.is_ok_and(|out| out.status.success()) {
-        skipped("a package is installed by root alone, in namespaces, with iproute2");
-        return Ok(());
-    }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/packages/life.sh");
     let out = Command::new("unshare")
         .args(["--mount", "--net", "--pid", "--fork", "--kill-child", "bash", script])
@@ -94,10 +79,7 @@ fn packages_are_the_same_bytes_each_time_and_are_installed_used_and_purged() -> 
 
 #[test]
 fn systemd_accepts_the_unit() -> Result<()> {
-    if !have(&["systemd-analyze"]) {
-        return Ok(());
-    }
-    let dir = tempfile::tempdir()?;
+    let dir = harness::scratch("test-")?;
     let unit = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/praetor.service"))?;
     let path = dir.path().join("praetor.service");
     // Point the unit at `/bin/true`, so that verifying it does not need an installed `praetor`.

@@ -135,7 +135,7 @@ fn a_secondary_follows_its_primary() -> Result<()> {
         (answer.status == 200).then_some(())
     };
     let (_, took) = wait_for("a write after the primary is back", written)?;
-    ensure!(took < Duration::from_secs(30), "{took:?}");
+    harness::check_latency("the first write", took, Duration::from_secs(30))?;
     for node in &cluster.nodes {
         appears(node, "service-defaults/late")?;
     }

@@ -4,6 +4,7 @@
 //! test passes or an unlisted one fails. The test reports a skip without the registry.
 
 use anyhow::{Result, bail, ensure};
+use harness::cluster::WAIT_TIMEOUT;
 use harness::{
     process::{Child, binary, call, clean_command, free_ports},
     tools::client,
@@ -15,17 +16,13 @@ use std::{
     net::SocketAddr,
     path::Path,
     process::Stdio,
-    time::Duration,
 };
-
-/// A generous timeout for the agent.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
 fn rust_client_suite() -> Result<()> {
     let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance/rs_consul_gaps.tsv");
     let gaps = gaps(&fs::read_to_string(list)?)?;
-    let Some(package) = client("rust") else { return Ok(()) };
+    let package = client("rust")?;
     let agent = Agent::start(&package)?;
     let mut text = String::new();
     // Sort the test binaries so that the unit tests run first, as under `cargo test`.
@@ -82,7 +79,7 @@ struct Agent {
 
 impl Agent {
     fn start(package: &Path) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("rs-consul-").tempdir()?;
+        let dir = harness::scratch("rs-consul-")?;
         let ports = free_ports(4)?;
         let [http, lan, wan, rpc] = ports[..] else { bail!("too few ports") };
         let log = File::create(dir.path().join("log"))?;
@@ -102,7 +99,7 @@ impl Agent {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut process = Child::start(&mut command)?;
         let http = SocketAddr::from(([127, 0, 0, 1], http));
-        let up = process.wait_until(WAIT_TIMEOUT, || {
+        let up = process.wait_until(*WAIT_TIMEOUT, || {
             let found = call(http, "GET", "/v1/health/service/test-service?passing", "", "");
             (found.body.matches("20001").count() > 0
                 && ["1.1.1.1", "2.2.2.2", "3.3.3.3"].iter().all(|a| found.body.contains(a)))

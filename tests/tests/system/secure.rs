@@ -50,7 +50,7 @@ fn nodes(dir: &Path) -> Option<usize> {
 
 #[test]
 fn a_secure_datacenter_is_made_and_grows() -> Result<()> {
-    let work = tempfile::tempdir()?;
+    let work = harness::scratch("test-")?;
     let dir = work.path().join("dc1");
     let path = dir.to_str().context("no text")?;
     let mut args = vec!["secure".to_owned()];
@@ -136,7 +136,7 @@ fn a_secure_datacenter_is_made_and_grows() -> Result<()> {
 
 #[test]
 fn invalid_input_is_rejected_before_files_are_created() -> Result<()> {
-    let work = tempfile::tempdir()?;
+    let work = harness::scratch("test-")?;
     let dir = work.path().join("dc1");
     let path = dir.to_str().context("no text")?;
     for (args, text) in [

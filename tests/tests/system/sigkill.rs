@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-const KILLS: usize = 50;
+const KILLS: u64 = 50;
 const WRITERS: usize = 4;
 /// The maximum time between a leader's election and the kill.
 const LIFE_MS: u64 = 400;
@@ -25,10 +25,6 @@ const LIFE_MS: u64 = 400;
 const STAGGERED: usize = 3;
 /// Every nth round is followed by another kill during startup.
 const RELAPSE: usize = 4;
-
-fn setting<T: std::str::FromStr>(name: &str) -> Option<T> {
-    std::env::var(name).ok()?.parse().ok()
-}
 
 /// Writes unique keys with `cas=0` to any server until stopped. Returns the acknowledged keys.
 fn write(round: usize, writer: usize, servers: &[SocketAddr], stop: &AtomicBool) -> Vec<String> {
@@ -92,8 +88,8 @@ fn check(stored: &HashMap<String, String>, acknowledged: &[String]) -> Vec<Strin
 
 #[test]
 fn acknowledged_writes_survive_the_death_of_all_servers() -> Result<()> {
-    let kills = setting("PRAETOR_KILLS").unwrap_or(KILLS);
-    let seed = setting("PRAETOR_SEED").unwrap_or_else(|| rand::rng().random());
+    let kills = usize::try_from(harness::number("PRAETOR_KILLS", KILLS))?;
+    let seed = harness::seed();
     println!("PRAETOR_SEED={seed} PRAETOR_KILLS={kills}");
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut cluster = Cluster::new(3, 0)?;

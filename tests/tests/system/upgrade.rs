@@ -1,10 +1,9 @@
 //! The current binary opens the data of every released format, and returns the same responses as that release.
 
 use anyhow::{Result, ensure};
-use harness::tools::skipped;
 use harness::{
     cluster::wait_for,
-    federation::Net,
+    needs::ensure_own_network,
     process::{binary, call},
     stored::{Datacenter, INDEX_FIELDS, configure, unpack, wait_same},
 };
@@ -34,7 +33,9 @@ fn data_directories_of_the_second_format_open_whole() -> Result<()> {
 
 #[test]
 fn data_directories_of_the_third_format_open_whole() -> Result<()> {
-    isolated("data3", || open_data_directories(3))
+    // The server dials the addresses of Vault and of a peer in this recording.
+    ensure_own_network()?;
+    open_data_directories(3)
 }
 
 #[test]
@@ -45,40 +46,28 @@ fn data_directories_of_the_fourth_format_open_whole() -> Result<()> {
 #[test]
 fn export_resources_of_the_third_format_are_converted_by_the_first_write() -> Result<()> {
     const RESOURCE: &str = "/api/multicluster/v2/exportedservices/databases";
-    isolated("export3", || {
-        let dir = tempfile::tempdir()?;
-        let (recorded, _) = unpack(&recording(3), dir.path())?;
-        let both = Datacenter::start(&binary()?, dir.path())?;
-        wait_same(both.server(), &recorded.server, "", &[])?;
-        let get = |path| serde_json::from_str::<Value>(&call(both.server(), "GET", path, "", "").body);
-        let (resource, shown) = (get(RESOURCE)?, both.command(&["operator", "format"])?);
-        ensure!(shown.starts_with("Written format: 3\n") && shown.contains("PeeringHistory"), "{shown}");
+    ensure_own_network()?;
+    let dir = harness::scratch("test-")?;
+    let (recorded, _) = unpack(&recording(3), dir.path())?;
+    let both = Datacenter::start(&binary()?, dir.path())?;
+    wait_same(both.server(), &recorded.server, "", &[])?;
+    let get = |path| serde_json::from_str::<Value>(&call(both.server(), "GET", path, "", "").body);
+    let (resource, shown) = (get(RESOURCE)?, both.command(&["operator", "format"])?);
+    ensure!(shown.starts_with("Written format: 3\n") && shown.contains("PeeringHistory"), "{shown}");
 
-        let mut entry = get("/v1/config/exported-services/default")?;
-        ensure!(entry["Meta"].take().is_object(), "the recording has no keys");
-        let path = format!("/v1/config?cas={}", entry["ModifyIndex"]);
-        let answer = call(both.server(), "PUT", &path, &entry.to_string(), "");
-        ensure!(answer.body.trim() == "true", "{answer:?}");
-        ensure!(get(RESOURCE)? == resource);
-        let shown = both.command(&["operator", "format"])?;
-        ensure!(shown.starts_with("Written format: 4\n") && shown.contains("ExportResources"), "{shown}");
-        both.stop()
-    })
-}
-
-/// Runs a test without an external route, since the server dials the Vault and peer addresses in the format 3 recording.
-fn isolated(name: &str, test: impl FnOnce() -> Result<()> + Send) -> Result<()> {
-    let Ok((_net, space)) = Net::isolated(name) else {
-        skipped("no network namespaces here, so format 3 is not opened");
-        return Ok(());
-    };
-    // Build the binary, if necessary, before entering the namespace.
-    binary()?;
-    space.within(test)
+    let mut entry = get("/v1/config/exported-services/default")?;
+    ensure!(entry["Meta"].take().is_object(), "the recording has no keys");
+    let path = format!("/v1/config?cas={}", entry["ModifyIndex"]);
+    let answer = call(both.server(), "PUT", &path, &entry.to_string(), "");
+    ensure!(answer.body.trim() == "true", "{answer:?}");
+    ensure!(get(RESOURCE)? == resource);
+    let shown = both.command(&["operator", "format"])?;
+    ensure!(shown.starts_with("Written format: 4\n") && shown.contains("ExportResources"), "{shown}");
+    both.stop()
 }
 
 fn open_data_directories(format: u8) -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let dir = harness::scratch("test-")?;
     let (recorded, _) = unpack(&recording(format), dir.path())?;
     let both = Datacenter::start(&binary()?, dir.path())?;
     wait_same(both.server(), &recorded.server, "", &[])?;
@@ -103,7 +92,8 @@ fn archives_of_the_second_format_are_restored_whole() -> Result<()> {
 
 #[test]
 fn archives_of_the_third_format_are_restored_whole() -> Result<()> {
-    isolated("archive3", || restore_archive(3))
+    ensure_own_network()?;
+    restore_archive(3)
 }
 
 #[test]
@@ -112,10 +102,10 @@ fn archives_of_the_fourth_format_are_restored_whole() -> Result<()> {
 }
 
 fn restore_archive(format: u8) -> Result<()> {
-    let dir = tempfile::tempdir()?;
+    let dir = harness::scratch("test-")?;
     let (recorded, archive) = unpack(&recording(format), dir.path())?;
     // Start both agents with empty data directories instead of the recorded ones, so that all data comes from the restored archive.
-    let empty = tempfile::tempdir()?;
+    let empty = harness::scratch("test-")?;
     configure(&recording(format), empty.path())?;
     let both = Datacenter::start(&binary()?, empty.path())?;
     // Wait for each agent's first anti-entropy sync before restoring, or that sync would delete the restored services. It is done once the

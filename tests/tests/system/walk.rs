@@ -44,8 +44,7 @@ fn service_everywhere(cluster: &Cluster) -> Result<()> {
         ensure!(answers == ["web.service.consul. 0 IN A 127.0.0.4"], "{answers:?}");
     }
     println!("a service is seen on {} agents: HTTP {http:?}, DNS {dns:?}", cluster.nodes.len());
-    ensure!(dns < SEEN_LIMIT, "it took {dns:?}");
-    Ok(())
+    harness::check_latency("a registration", dns, SEEN_LIMIT)
 }
 
 fn index_of(head: &str) -> Option<u64> {

@@ -2,13 +2,13 @@
 
 mod dns;
 mod node;
-mod ports;
 mod tls;
 
+pub use crate::settings::WAIT_TIMEOUT;
 pub use dns::query_dns;
 pub use node::Node;
 
-use crate::process::{binary, now};
+use crate::process::{binary, free_ports, now};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::{
@@ -19,8 +19,6 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// The timeout for anything that an agent does. It is generous, to allow for busy machines.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 const STEP: Duration = Duration::from_millis(10);
 
 /// Polls `ready` until it returns a value. Also returns the elapsed time.
@@ -33,8 +31,8 @@ pub fn wait_for<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> Result<(
         if let Some(found) = ready() {
             return Ok((found, start.elapsed()));
         }
-        if start.elapsed() > WAIT_TIMEOUT {
-            bail!("waited {WAIT_TIMEOUT:?} in vain: {what}");
+        if start.elapsed() > *WAIT_TIMEOUT {
+            bail!("waited {:?} in vain: {what}", *WAIT_TIMEOUT);
         }
         thread::sleep(STEP);
     }
@@ -61,15 +59,13 @@ impl Cluster {
     /// No ports or disk space are available.
     pub fn new(servers: u8, clients: u8) -> Result<Self> {
         let binary = binary()?;
-        let dir = tempfile::Builder::new().prefix("cluster-").tempdir()?;
+        let dir = crate::scratch("cluster-")?;
         // The example configuration puts servers on 127.0.0.1-3 and clients on 127.0.0.4-5.
         let names = (1..=servers).map(|n| (format!("server{n}"), n));
         let names = names.chain((1..=clients).map(|n| (format!("client{n}"), n + 3)));
-        let names: Vec<_> = names.map(|(name, last)| (name, Ipv4Addr::new(127, 0, 0, last))).collect();
-        let ports = ports::common(&names.iter().map(|(_, ip)| *ip).collect::<Vec<_>>())?;
+        let ports = free_ports(5)?.as_slice().try_into()?;
         let nodes = names
-            .into_iter()
-            .map(|(name, ip)| Node::new(&binary, dir.path(), name, ip, ports))
+            .map(|(name, last)| Node::new(&binary, dir.path(), name, Ipv4Addr::new(127, 0, 0, last), ports))
             .collect::<Result<_>>()?;
         Ok(Self { nodes, dir })
     }

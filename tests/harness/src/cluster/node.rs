@@ -1,6 +1,6 @@
 //! One agent of the datacenter.
 
-use super::{examples, ports::Ports};
+use super::examples;
 use crate::process::{Child, HttpResponse, call, clean_command};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
@@ -10,10 +10,10 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
-    time::Duration,
 };
 
-const END_LIMIT: Duration = Duration::from_secs(60);
+/// An agent's ports, in the order HTTP, DNS, LAN gossip, RPC, WAN gossip.
+type Ports = [u16; 5];
 
 /// One agent, running or not.
 #[derive(Debug)]
@@ -103,7 +103,9 @@ impl Node {
     /// The wait times out.
     pub fn wait_end(&mut self) -> Result<Option<i32>> {
         let process = self.process.as_mut().context("not running")?;
-        let status = process.wait_end(END_LIMIT).with_context(|| format!("{} does not end", self.name))?;
+        let status = process
+            .wait_end(*crate::cluster::WAIT_TIMEOUT)
+            .with_context(|| format!("{} does not end", self.name))?;
         self.process = None;
         Ok(status.code())
     }

@@ -1,12 +1,11 @@
 //! Runs three datacenters from `configs/federation` as real processes: three servers and two gateways in dc1, one of each in dc2 and
-//! dc3, and a client in every datacenter. Uses network namespaces if available, or else addresses in 127.0.0.0/8.
-#![allow(clippy::print_stdout, reason = "the test reports which version it runs")]
+//! dc3, and a client in every datacenter. Each datacenter has its own network namespace.
 
 mod relay;
 mod space;
 
 pub use relay::Relay;
-pub use space::{GATEWAY_PORT, Net, Space};
+pub use space::{GATEWAY_PORT, Net, Space, run};
 
 use crate::{
     cluster::wait_for,
@@ -20,12 +19,8 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     process::Stdio,
-    time::Duration,
 };
 use tempfile::TempDir;
-
-/// How long a process may take to exit.
-const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// An agent or gateway process, running or not.
 #[derive(Debug)]
@@ -156,7 +151,9 @@ impl Process {
     /// The wait times out.
     pub fn wait_end(&mut self) -> Result<Option<i32>> {
         let process = self.process.as_mut().context("not running")?;
-        let status = process.wait_end(END_LIMIT).with_context(|| format!("{} does not end", self.name))?;
+        let status = process
+            .wait_end(*crate::cluster::WAIT_TIMEOUT)
+            .with_context(|| format!("{} does not end", self.name))?;
         self.process = None;
         Ok(status.code())
     }
@@ -177,39 +174,27 @@ impl Process {
 pub struct World {
     /// Agents and gateways.
     pub processes: Vec<Process>,
-    /// The network between datacenters; `None` on loopback.
-    pub net: Option<Net>,
+    /// The network between datacenters.
+    pub net: Net,
     /// A relay in front of dc2's gateway that can add latency.
     pub line: Option<Relay>,
     binary: PathBuf,
     dir: TempDir,
 }
 
-/// Picks the leading octets of the loopback addresses, so that two federations can run concurrently.
-fn loopback() -> (u8, u8) {
-    let pid = std::process::id();
-    (u8::try_from(64 + pid % 60).unwrap_or(64), u8::try_from(pid / 60 % 200).unwrap_or(0))
-}
-
 impl World {
-    /// Prepares the datacenters without starting them. If `namespaces` is set, uses network namespaces where available.
+    /// Prepares the datacenters without starting them.
     ///
     /// # Errors
     /// Certificates or directories cannot be created.
-    pub fn new(namespaces: bool) -> Result<Self> {
-        let net = match namespaces.then(|| Net::new(3)) {
-            Some(Ok(net)) => Some(net),
-            Some(Err(why)) => {
-                println!("no network namespaces, running the reduced version on 127.0.0.0/8: {why:#}");
-                None
-            }
-            None => None,
-        };
-        let dir = tempfile::Builder::new().prefix("federation-").tempdir()?;
+    pub fn new() -> Result<Self> {
+        let net = Net::new(3)?;
+        let dir = crate::scratch("federation-")?;
         let mut world = Self { processes: Vec::new(), net, line: None, binary: binary()?, dir };
         world.tls(&["ca", "create"])?;
         // The equivalent of `configs/federation/secondary.hcl`, with this network's addresses.
-        let (gateways, file) = (world.gateways(1)?, world.dir.path().join("secondary.hcl"));
+        let (gateways, file) =
+            ([1, 2].map(|n| world.wan_address(1, n)), world.dir.path().join("secondary.hcl"));
         std::fs::write(&file, format!("primary_gateways = {gateways:?}\n"))?;
         let seconds = ["-config-file".to_owned(), file.display().to_string()];
         for n in 1..=3 {
@@ -249,34 +234,12 @@ impl World {
         Ok(())
     }
 
-    fn space(&self, dc: u8) -> Space {
-        self.net.as_ref().map_or_else(Space::here, |net| net.space(dc))
-    }
-
-    /// An address in a datacenter.
-    ///
-    /// # Errors
-    /// None in practice.
-    pub fn ip(&self, dc: u8, host: u8) -> Result<IpAddr> {
-        let (a, b) = loopback();
-        Ok(match &self.net {
-            Some(_) => [10, 0, 0, host].into(),
-            None => [127, a, b, 20 * dc + host].into(),
-        })
-    }
-
-    /// Returns the WAN addresses of a datacenter's gateways.
-    fn gateways(&self, dc: u8) -> Result<Vec<String>> {
-        (1..=2).map(|n| self.wan_address(dc, n)).collect()
-    }
-
-    fn wan_address(&self, dc: u8, n: u8) -> Result<String> {
-        Ok(match &self.net {
+    fn wan_address(&self, dc: u8, n: u8) -> String {
+        match dc {
+            2 => format!("{}:{GATEWAY_PORT}", self.net.gate(2)),
             // The gateways of a datacenter share one WAN address, so each uses its own port.
-            Some(net) if dc == 2 => format!("{}:{GATEWAY_PORT}", net.gate(2)),
-            Some(net) => format!("{}:{}", net.wan(dc), GATEWAY_PORT + u16::from(n) - 1),
-            None => format!("{}:{GATEWAY_PORT}", self.ip(dc, 8 + n)?),
-        })
+            _ => format!("{}:{}", self.net.wan(dc), GATEWAY_PORT + u16::from(n) - 1),
+        }
     }
 
     /// Adds an agent; `expect` 0 makes it a client.
@@ -284,14 +247,14 @@ impl World {
     /// # Errors
     /// When its certificate cannot be made.
     pub fn agent(&mut self, dc: u8, node: &str, host: u8, expect: u8, more: &[String]) -> Result<()> {
-        let (name, datacenter, ip) = (format!("dc{dc}-{node}"), format!("dc{dc}"), self.ip(dc, host)?);
+        let (name, datacenter, ip) = (format!("dc{dc}-{node}"), format!("dc{dc}"), host_ip(host));
         if expect > 0 {
             self.certificate(&name, &["-server", "-dc", &datacenter, "-node", node])?;
         } else {
             self.certificate(&name, &["-client", "-dc", &datacenter])?;
         }
         let file = example(if expect > 0 { "server.hcl" } else { "client.hcl" });
-        let (ip_text, join) = (ip.to_string(), self.ip(dc, 1)?.to_string());
+        let (ip_text, join) = (ip.to_string(), host_ip(1).to_string());
         let mut args = vec!["agent", "-config-file", &file, "-datacenter", &datacenter, "-node", node];
         args.extend(["-bind", &ip_text, "-client", &ip_text, "-retry-join", &join]);
         args.extend(["-encrypt", crate::GOSSIP_KEY]);
@@ -304,19 +267,17 @@ impl World {
     }
 
     fn gateway(&mut self, dc: u8, n: u8) -> Result<()> {
-        let (ip, agent) = (self.ip(dc, 8 + n)?, self.ip(dc, n)?);
-        let port = GATEWAY_PORT + if self.net.is_some() { u16::from(n) - 1 } else { 0 };
+        let (ip, agent) = (host_ip(8 + n), host_ip(n));
+        let port = GATEWAY_PORT + u16::from(n) - 1;
         let mut args: Vec<String> =
             ["connect", "gateway", "-mesh", "-register", "-expose-servers"].map(String::from).into();
         args.push(format!("-service=mesh-gateway-{n}"));
         args.push(format!("-address={ip}:{port}"));
-        if self.net.is_some() {
-            args.push(format!("-bind-address=wan={{{{ GetInterfaceIP \"eth0\" }}}}:{port}"));
-            args.push(format!("-bind-address=lan={ip}:{port}"));
-        }
-        args.push(match &self.net {
-            Some(_) if dc != 2 => format!("-wan-address={{{{ GetInterfaceIP \"eth0\" }}}}:{port}"),
-            _ => format!("-wan-address={}", self.wan_address(dc, n)?),
+        args.push(format!("-bind-address=wan={{{{ GetInterfaceIP \"eth0\" }}}}:{port}"));
+        args.push(format!("-bind-address=lan={ip}:{port}"));
+        args.push(match dc {
+            2 => format!("-wan-address={}", self.wan_address(dc, n)),
+            _ => format!("-wan-address={{{{ GetInterfaceIP \"eth0\" }}}}:{port}"),
         });
         args.push(format!("-http-addr={agent}:8500"));
         let name = format!("dc{dc}-gw{n}");
@@ -325,7 +286,7 @@ impl World {
     }
 
     fn add(&mut self, dc: u8, name: String, ip: IpAddr, args: Vec<String>) -> Result<()> {
-        let (space, dir, binary) = (self.space(dc), self.dir.path().join(&name), self.binary.clone());
+        let (space, dir, binary) = (self.net.space(dc), self.dir.path().join(&name), self.binary.clone());
         self.processes.push(Process { name, space, ip, args, dir, binary, process: None });
         Ok(())
     }
@@ -335,7 +296,8 @@ impl World {
     /// # Errors
     /// A process cannot be started.
     pub fn start(&mut self) -> Result<()> {
-        if let (Some(net), None) = (&self.net, &self.line) {
+        if self.line.is_none() {
+            let net = &self.net;
             let at = format!("{}:{GATEWAY_PORT}", net.gate(2)).parse()?;
             let to = format!("{}:{GATEWAY_PORT}", net.wan(2)).parse()?;
             self.line = Some(Relay::start(&net.router(), at, to)?);
@@ -389,6 +351,11 @@ impl World {
         };
         self.processes.iter().flat_map(of).collect()
     }
+}
+
+/// The address of a host, which is the same in every datacenter.
+fn host_ip(host: u8) -> IpAddr {
+    [10, 0, 0, host].into()
 }
 
 fn example(file: &str) -> String {

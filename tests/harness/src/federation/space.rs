@@ -6,7 +6,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::{
     fs::File,
     os::fd::AsFd,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Output},
     thread,
 };
@@ -25,22 +25,17 @@ pub fn run(program: &str, args: &[&str]) -> Result<Output> {
     Ok(out)
 }
 
-/// A named network namespace, or this process's own.
+/// A named network namespace.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Space(Option<String>);
+pub struct Space(String);
 
 impl Space {
-    /// This process's own namespace.
-    pub fn here() -> Self {
-        Self(None)
-    }
-
     /// Runs `work` in the namespace. Sockets that it creates stay in that namespace.
     ///
     /// # Errors
     /// `work` fails, or the namespace cannot be entered.
     pub fn within<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        let Some(name) = &self.0 else { return work() };
+        let name = &self.0;
         let file = File::open(Path::new("/run/netns").join(name))?;
         // Entering a network namespace affects only the calling thread, so use a temporary thread.
         let done = thread::scope(|scope| {
@@ -55,32 +50,16 @@ impl Space {
 
     /// Builds a command that runs in the namespace.
     pub fn command(&self, program: &Path) -> Command {
-        match &self.0 {
-            None => clean_command(program),
-            Some(name) => {
-                let mut command = clean_command(&PathBuf::from("ip"));
-                command.args(["netns", "exec", name]).arg(program);
-                command
-            }
-        }
+        let mut command = clean_command(Path::new("ip"));
+        command.args(["netns", "exec", &self.0]).arg(program);
+        command
     }
 }
 
-/// A virtual router and the network namespaces attached to it. All are removed on drop.
+/// A virtual router and the network namespaces attached to it. They end with the test's mount namespace, which holds their names.
 #[derive(Debug)]
-pub struct Net {
-    prefix: String,
-    made: Vec<String>,
-}
-
-impl Drop for Net {
-    fn drop(&mut self) {
-        for name in &self.made {
-            // Ignore a failure to delete the namespace: the next run uses other names, so a leftover cannot conflict with it.
-            let _ = run("ip", &["netns", "del", name]);
-        }
-    }
-}
+#[non_exhaustive]
+pub struct Net;
 
 impl Net {
     /// Creates `datacenters` namespaces. Each has an interface `eth0` to the router and the same private addresses, 10.0.0.1 to
@@ -89,10 +68,11 @@ impl Net {
     /// # Errors
     /// Namespaces, virtual interfaces or packet filters are unavailable.
     pub fn new(datacenters: u8) -> Result<Self> {
-        let mut net = Self { prefix: format!("pf{}", std::process::id()), made: Vec::new() };
-        let router = net.add("r")?;
+        crate::needs::ensure_own_network()?;
+        let net = Self;
+        let router = add(net.router())?;
         for dc in 1..=datacenters {
-            let name = net.add(&dc.to_string())?;
+            let name = add(net.space(dc))?;
             let (card, [outside, inside]) = (net.card(dc), [net.gate(dc), net.wan(dc)].map(|ip| ip + "/30"));
             run("ip", &["link", "add", &card, "type", "veth", "peer", "name", "eth0", "netns", &name])?;
             run("ip", &["link", "set", &card, "netns", &router])?;
@@ -118,33 +98,15 @@ impl Net {
         Ok(net)
     }
 
-    /// Creates a namespace with only a loopback interface, and so no external route. `name` must be unique among the tests.
-    ///
-    /// # Errors
-    /// Namespaces are unavailable.
-    pub fn isolated(name: &str) -> Result<(Self, Space)> {
-        let mut net = Self { prefix: format!("pf{}", std::process::id()), made: Vec::new() };
-        let space = Space(Some(net.add(name)?));
-        Ok((net, space))
-    }
-
-    fn add(&mut self, what: &str) -> Result<String> {
-        let name = format!("{}-{what}", self.prefix);
-        run("ip", &["netns", "add", &name])?;
-        self.made.push(name.clone());
-        run("ip", &["-n", &name, "link", "set", "lo", "up"])?;
-        Ok(name)
-    }
-
     fn in_router(&self, command: &[&str]) -> Result<()> {
-        let router = format!("{}-r", self.prefix);
-        let mut args = vec!["netns", "exec", &router];
+        let router = self.router();
+        let mut args = vec!["netns", "exec", &router.0];
         args.extend(command);
         run("ip", &args).map(drop)
     }
 
     fn card(&self, dc: u8) -> String {
-        format!("{}v{dc}", self.prefix)
+        format!("to-dc{dc}")
     }
 
     /// The WAN address of a datacenter.
@@ -159,12 +121,12 @@ impl Net {
 
     /// The network namespace of a datacenter.
     pub fn space(&self, dc: u8) -> Space {
-        Space(Some(format!("{}-{dc}", self.prefix)))
+        Space(format!("dc{dc}"))
     }
 
     /// The network namespace of the router between the datacenters.
     pub fn router(&self) -> Space {
-        Space(Some(format!("{}-r", self.prefix)))
+        Space("router".to_owned())
     }
 
     /// Partitions a datacenter by silently dropping its packets, or heals the partition.
@@ -175,4 +137,11 @@ impl Net {
         let verb = if cut { "add" } else { "delete" };
         self.in_router(&["nft", &format!("{verb} element ip f cut {{ {} }}", self.card(dc))])
     }
+}
+
+/// Creates a namespace, and returns its name.
+fn add(Space(name): Space) -> Result<String> {
+    run("ip", &["netns", "add", &name])?;
+    run("ip", &["-n", &name, "link", "set", "lo", "up"])?;
+    Ok(name)
 }

@@ -5,7 +5,6 @@ use super::{
     normal::Normalizer,
     process::Output,
 };
-use crate::tools::skipped;
 use regex::Regex;
 use serde_json::Value;
 use std::{os::unix::fs::PermissionsExt, path::Path, process::Command};
@@ -144,24 +143,23 @@ fn file(path: &Path, name: &str, want: Option<&FileExpect>, normal: &Normalizer)
     }
     if !want.x509.is_empty() || !want.x509_not.is_empty() {
         let shown = Command::new("openssl").args(["x509", "-noout", "-text", "-in"]).arg(path).output();
-        if let Ok(shown) =
-            shown.inspect_err(|_| skipped("openssl is not installed, so golden_cli inspects no certificate"))
-        {
-            let text =
-                String::from_utf8_lossy(&shown.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
-            diff.extend(
-                want.x509
-                    .iter()
-                    .filter(|s| !text.contains(*s))
-                    .map(|s| format!("certificate {name} lacks {s:?}")),
-            );
-            diff.extend(
-                want.x509_not
-                    .iter()
-                    .filter(|s| text.contains(*s))
-                    .map(|s| format!("certificate {name} has {s:?}")),
-            );
-        }
+        let text = shown.map_or_else(
+            |error| format!("openssl: {error}"),
+            |out| String::from_utf8_lossy(&out.stdout).into_owned(),
+        );
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        diff.extend(
+            want.x509
+                .iter()
+                .filter(|s| !text.contains(*s))
+                .map(|s| format!("certificate {name} lacks {s:?}")),
+        );
+        diff.extend(
+            want.x509_not
+                .iter()
+                .filter(|s| text.contains(*s))
+                .map(|s| format!("certificate {name} has {s:?}")),
+        );
     }
     diff
 }

@@ -2,13 +2,12 @@
 
 use crate::process::{Child, HttpResponse, call, clean_command, free_ports};
 use anyhow::{Result, bail};
-use std::{fmt::Write as _, net::SocketAddr, path::Path, process::Stdio, time::Duration};
+use std::{fmt::Write as _, net::SocketAddr, path::Path, process::Stdio};
 use tempfile::TempDir;
 
 pub(super) const ROOT_TOKEN: &str = "11111111-2222-3333-4444-555555555555";
 pub(super) const NODE_ID: &str = "aaaaaaaa-bbbb-cccc-dddd-000000000001";
 const GOSSIP_KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
-const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// The names under which ports appear in expected texts.
 pub(super) const PORT_NAMES: [&str; 6] = ["http", "dns", "lan", "wan", "rpc", "grpc"];
@@ -23,7 +22,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(binary: &Path, flavour: &str) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("gl-").tempdir()?;
+        let dir = crate::scratch("gl-")?;
         let found = free_ports(7)?;
         let [http, dns, lan, wan, rpc, grpc, tls] = found[..] else { bail!("too few ports") };
         let tls = if flavour == "peer" { i32::from(tls) } else { -1 };
@@ -53,7 +52,7 @@ impl Server {
         let ports = [http, dns, lan, wan, rpc, grpc];
         let token = if flavour == "acl" { ROOT_TOKEN } else { "" };
         let addr = SocketAddr::from(([127, 0, 0, 1], http));
-        let up = process.wait_until(START_LIMIT, || {
+        let up = process.wait_until(*crate::cluster::WAIT_TIMEOUT, || {
             let leader = call(addr, "GET", "/v1/status/leader", "", "");
             let nodes = call(addr, "GET", "/v1/catalog/nodes", "", token);
             // Sessions need the node's `serfHealth` check.

@@ -34,7 +34,7 @@ pub fn replay(
         Ok(World {
             binary,
             server: Server::start(binary, first.server.as_deref().unwrap_or("plain"))?,
-            dir: tempfile::Builder::new().prefix("gw-").tempdir()?,
+            dir: crate::scratch("gw-")?,
             saved: BTreeMap::new(),
         })
     };

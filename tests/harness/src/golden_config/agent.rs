@@ -11,8 +11,6 @@ use anyhow::Result;
 use serde_json::Value;
 use std::{fs::File, net::SocketAddr, path::Path, process::Stdio, thread, time::Duration};
 
-const START_LIMIT: Duration = Duration::from_secs(30);
-const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(50);
 
 struct Agent<'a> {
@@ -41,7 +39,7 @@ pub fn run(binary: &Path, case: &Case) -> Result<Vec<String>> {
         place.plain(&String::from_utf8_lossy(&text)).replace("\\\"", "\"")
     };
     if let Some(start) = &case.expect.start {
-        let code = agent.process.wait_end(START_LIMIT).and_then(|s| s.code());
+        let code = agent.process.wait_end(*crate::cluster::WAIT_TIMEOUT).and_then(|s| s.code());
         let mut diff = place.lacks("agent output", &start.error_contains.all(), &text());
         if code != Some(start.exit) {
             diff.push(format!("agent exit {code:?}, want {}", start.exit));
@@ -87,7 +85,7 @@ impl Agent<'_> {
     }
     fn wait(&mut self) -> Option<()> {
         let start = now();
-        while start.elapsed() < START_LIMIT && self.process.ended().is_none() {
+        while start.elapsed() < *crate::cluster::WAIT_TIMEOUT && self.process.ended().is_none() {
             if self.view().is_some() {
                 return Some(());
             }
@@ -102,7 +100,7 @@ impl Agent<'_> {
             let got = self.view().unwrap_or_default();
             let mut diff = compare(want, &got, "");
             diff.extend(still_there(gone, &got));
-            if diff.is_empty() || start.elapsed() > SETTLE_LIMIT {
+            if diff.is_empty() || start.elapsed() > *crate::cluster::WAIT_TIMEOUT {
                 return diff;
             }
             thread::sleep(STEP);

@@ -20,7 +20,7 @@ pub struct CaseDir {
 impl CaseDir {
     /// Writes the files of a case, and allocates a port for each port placeholder in `all_text`.
     pub fn new(case: &Case, all_text: &str) -> Result<Self> {
-        let top = tempfile::Builder::new().prefix("gc-").tempdir()?;
+        let top = crate::scratch("gc-")?;
         fs::create_dir(top.path().join("conf"))?;
         let names: Vec<String> = std::iter::once("@HTTP@".to_owned())
             .chain((1..10).map(|i| format!("@P{i}@")))

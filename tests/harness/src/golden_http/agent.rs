@@ -4,10 +4,9 @@ use super::{Vars, case::folder, client};
 use crate::process::{Child, clean_command, free_ports};
 use anyhow::{Context, Result, bail};
 use serde_json::{Map, Value, json};
-use std::{fs::File, net::SocketAddr, path::Path, process::Stdio, time::Duration};
+use std::{fs::File, net::SocketAddr, path::Path, process::Stdio};
 use tempfile::TempDir;
 
-const START_LIMIT: Duration = Duration::from_secs(120);
 const PORTS: [&str; 7] = ["http", "dns", "server", "serf_lan", "serf_wan", "grpc", "grpc_tls"];
 
 /// Checks whether a response shows the initial state that recordings assume.
@@ -29,7 +28,7 @@ impl Agent {
         let text = std::fs::read(&config).with_context(|| config.display().to_string())?;
         let text: Value = serde_json::from_slice(&text)?;
         let node = text["node_name"].as_str().context("node_name")?;
-        let dir = tempfile::Builder::new().prefix("gh-").tempdir()?;
+        let dir = crate::scratch("gh-")?;
         let numbers = free_ports(PORTS.len())?;
         let mut ports: Map<String, Value> =
             PORTS.iter().zip(&numbers).map(|(name, port)| ((*name).to_owned(), json!(port))).collect();
@@ -69,7 +68,7 @@ impl Agent {
             }),
         ];
         for (path, ready) in steps {
-            let up = self.process.wait_until(START_LIMIT, || get(path).filter(ready));
+            let up = self.process.wait_until(*crate::cluster::WAIT_TIMEOUT, || get(path).filter(ready));
             if up.is_none() {
                 bail!("the agent is not ready ({path}): {}", self.log());
             }

@@ -6,10 +6,7 @@ use std::{
     collections::BTreeMap,
     io::{BufRead, BufReader, Read, Write},
     net::{SocketAddr, TcpStream},
-    time::Duration,
 };
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Reply {
     pub(super) status: u16,
@@ -25,8 +22,8 @@ pub(super) fn ask(
     headers: &BTreeMap<String, String>,
     body: Option<&[u8]>,
 ) -> Result<Reply> {
-    let mut stream = TcpStream::connect_timeout(&addr, LIMIT)?;
-    stream.set_read_timeout(Some(LIMIT))?;
+    let mut stream = TcpStream::connect_timeout(&addr, *crate::cluster::WAIT_TIMEOUT)?;
+    stream.set_read_timeout(Some(*crate::cluster::WAIT_TIMEOUT))?;
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {addr}\r\n");
     for (name, value) in headers {
         head += &format!("{name}: {value}\r\n");

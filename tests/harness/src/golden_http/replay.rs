@@ -10,8 +10,6 @@ use crate::process::{call, now};
 use anyhow::Result;
 use std::{collections::BTreeMap, path::Path, thread, time::Duration};
 
-/// The retry timeout. It is generous for slow machines, and costs nothing if the first response matches.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(200);
 
 /// The renewal interval of TTL sessions. A session with the minimum TTL of 10 s expires after 20 s.
@@ -58,7 +56,7 @@ pub struct Outcome {
 
 /// Replays all cases in order, against an agent configured by `agent.json` in the directory `settings`.
 ///
-/// A mismatching case is retried until `RETRY_TIMEOUT`. An expected failure (`listed`) is retried only for its recorded retry time.
+/// A mismatching case is retried until `crate::cluster::WAIT_TIMEOUT`. An expected failure (`listed`) is retried only for its recorded retry time.
 ///
 /// # Errors
 /// The agent does not start, or exits during the replay.
@@ -81,7 +79,11 @@ pub fn replay(
             renewed = now();
         }
         let recorded = Duration::from_secs(case.retry_s);
-        let limit = if case.retry_s == 0 || listed(case) { recorded } else { recorded.max(RETRY_TIMEOUT) };
+        let limit = if case.retry_s == 0 || listed(case) {
+            recorded
+        } else {
+            recorded.max(*crate::cluster::WAIT_TIMEOUT)
+        };
         let start = now();
         let diffs = loop {
             let diffs = once(&agent, case, &mut memory);

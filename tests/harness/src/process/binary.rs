@@ -53,7 +53,7 @@ fn has_explicit_target() -> bool {
 }
 
 /// Cargo's target directory.
-pub(crate) fn target_directory() -> PathBuf {
+pub fn target_directory() -> PathBuf {
     let directory = profile_directory().with_file_name("");
     if has_explicit_target() { directory.with_file_name("") } else { directory }
 }
@@ -78,7 +78,7 @@ fn cargo() -> Command {
 pub fn build(program: &str, arguments: &[&str]) -> Result<PathBuf> {
     let (profile, mut build) = (profile_directory(), cargo());
     // Select the workspace and one test target, so that features match `cargo test --workspace` and cargo reuses that build.
-    build.args(["build", "--quiet", "--workspace", "--bin", program, "--test", "program"]).args(arguments);
+    build.args(["build", "--workspace", "--bin", program, "--test", "program"]).args(arguments);
     build.args(["--profile", if profile.ends_with("release") { "release" } else { "test" }]);
     build.arg("--target-dir").arg(target_directory());
     if has_explicit_target() {

@@ -1,96 +1,74 @@
-//! Reserves free ports for tests.
+//! The ports that a test gives to its servers.
+//!
+//! They are consecutive numbers outside the kernel's ephemeral range, so nothing takes one before its server starts, or while that
+//! restarts. In its own network namespace, a test always gets the same ports. Tests that share the host's network get different blocks.
 
-use anyhow::Result;
-use rustix::{
-    net::{AddressFamily, SocketFlags, SocketType, bind, getsockname, ipproto::TCP, socket_with, sockopt},
-    process::{Resource, Rlimit, getrlimit, setrlimit},
-};
+use anyhow::{Context, Result};
 use std::{
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket},
-    os::{fd::OwnedFd, linux::net::SocketAddrExt as _, unix::net as unix},
-    sync::{LazyLock, Mutex},
+    net::{Ipv4Addr, TcpListener, UdpSocket},
+    ops::RangeInclusive,
+    os::{linux::net::SocketAddrExt as _, unix::net as unix},
+    sync::{Mutex, PoisonError},
 };
 
-/// The sockets that reserve this process's ports against other tests.
-///
-/// Under `cargo test`, one process holds thousands of these sockets, so the initializer raises the open-file limit from the usual 1,024.
-static RESERVED: LazyLock<Mutex<Vec<OwnedFd>>> = LazyLock::new(|| {
-    let limit = getrlimit(Resource::Nofile);
-    // Raising the descriptor limit is best effort; if it fails, a later test reports "Too many open files".
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    Mutex::default()
-});
+const BLOCK: u16 = 256;
+/// The ranges also avoid Consul's default ports, and those from 10,000 on, which the Go client's tests use.
+const RANGES: [RangeInclusive<u16>; 2] = [61_184..=65_535, 1_024..=7_935];
 
-/// Claims `port` for this process. Returns false if a running test in any process has already claimed it.
-pub(crate) fn claim(port: u16) -> bool {
-    reserve(port, None)
-}
-
-/// Reserves `port` among test processes by binding an abstract Unix socket named after it. The kernel releases the name on exit.
-fn reserve(port: u16, socket: Option<OwnedFd>) -> bool {
-    let name = unix::SocketAddr::from_abstract_name(format!("praetor-test-port-{port}"));
-    let Ok(claim) = name.and_then(|name| unix::UnixDatagram::bind_addr(&name)) else { return false };
-    RESERVED.lock().map(|mut reserved| reserved.extend(socket.into_iter().chain([claim.into()]))).is_ok()
-}
-
-/// Reserves `n` ports that are free for TCP on every address and for UDP on 127.0.0.1.
-///
-/// Each is held by a bound socket that never listens, so the kernel does not assign it as an ephemeral port. A server can still bind
-/// it explicitly, since servers set `SO_REUSEADDR`.
+/// Claims a block of ports until this process exits.
 ///
 /// # Errors
-/// No ports are available.
+/// Every block is claimed or in use.
+pub fn port_block() -> Result<RangeInclusive<u16>> {
+    static CLAIMS: Mutex<Vec<unix::UnixDatagram>> = Mutex::new(Vec::new());
+    let is_free = |port| {
+        let address = (Ipv4Addr::UNSPECIFIED, port);
+        TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+    };
+    let try_claim = |first: u16| {
+        // The name of an abstract socket is unique in a network namespace, and the kernel releases it on exit.
+        let name = unix::SocketAddr::from_abstract_name(format!("praetor-test-ports-{first}")).ok()?;
+        let (claim, block) = (unix::UnixDatagram::bind_addr(&name).ok()?, first..=first + (BLOCK - 1));
+        block.clone().all(is_free).then_some((claim, block))
+    };
+    let mut firsts = RANGES.into_iter().flat_map(|range| range.step_by(BLOCK.into()));
+    let (claim, block) = firsts.find_map(try_claim).context("no block of ports is free")?;
+    CLAIMS.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
+    Ok(block)
+}
+
+/// Returns `n` ports that no other test uses, for TCP and UDP on every address.
+///
+/// # Errors
+/// See [`port_block`].
 pub fn free_ports(n: usize) -> Result<Vec<u16>> {
-    let mut held = Vec::new();
-    let mut out = Vec::new();
-    while out.len() < n {
-        let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, Some(TCP))?;
-        sockopt::set_socket_reuseaddr(&socket, true)?;
-        bind(&socket, &SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0))?;
-        let port = SocketAddr::try_from(getsockname(&socket)?)?.port();
-        // Hold the sockets until all ports are found, or the kernel would offer the same ports again.
-        let udp = UdpSocket::bind(("127.0.0.1", port));
-        if udp.is_ok() && reserve(port, Some(socket)) {
-            out.push(port);
-        }
-        held.push(udp);
+    static UNUSED: Mutex<Vec<u16>> = Mutex::new(Vec::new());
+    let mut unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner);
+    while unused.len() < n {
+        unused.extend(port_block()?);
     }
-    Ok(out)
+    Ok(unused.drain(..n).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::{TcpListener, TcpStream};
+    use std::collections::BTreeSet;
 
     #[test]
-    fn a_port_is_claimed_once() {
-        assert_eq!([claim(1), claim(1)], [true, false]);
+    fn no_port_is_given_out_twice() -> Result<()> {
+        let ports = [free_ports(3)?, port_block()?.collect(), free_ports(BLOCK.into())?].concat();
+        assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 3 + 2 * usize::from(BLOCK));
+        Ok(())
     }
 
     #[test]
-    fn a_port_is_reserved_on_the_addresses_of_other_nodes() -> Result<()> {
-        let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, Some(TCP))?;
-        let address = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 3), free_ports(1)?[0]);
-        anyhow::ensure!(bind(&socket, &address) == Err(rustix::io::Errno::ADDRINUSE));
-        Ok(TcpListener::bind(address).map(drop)?)
-    }
-
-    #[test]
-    fn a_reserved_port_must_be_bound_explicitly() -> Result<()> {
-        let ports = free_ports(200)?;
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        let at = listener.local_addr()?;
-        for _ in 0..2000 {
-            let stream = TcpStream::connect(at)?;
-            anyhow::ensure!(!ports.contains(&stream.local_addr()?.port()), "a connection took a port");
-            listener.accept()?;
-        }
-        for port in ports {
-            anyhow::ensure!(TcpStream::connect(("127.0.0.1", port)).is_err(), "somebody listens at {port}");
-            let server = TcpListener::bind(("127.0.0.1", port))?;
-            TcpStream::connect(server.local_addr()?)?;
-        }
+    fn a_block_with_a_server_is_passed_over() -> Result<()> {
+        crate::needs::ensure_own_network()?;
+        let first = *RANGES[0].start();
+        let _tcp = TcpListener::bind(("127.0.0.3", first + 7))?;
+        let _udp = UdpSocket::bind(("127.0.0.1", first + BLOCK))?;
+        assert_eq!(*port_block()?.start(), first + 2 * BLOCK);
         Ok(())
     }
 }

@@ -89,7 +89,7 @@ impl Datacenter {
                 let HttpResponse { status, body, .. } = call(http, "GET", path, "", "");
                 (status == 200 && body.trim() != "null").then_some(())
             };
-            if agent.process.wait_until(WAIT_TIMEOUT, ready).is_none() {
+            if agent.process.wait_until(*WAIT_TIMEOUT, ready).is_none() {
                 bail!("{name} does not answer {path}:\n{}", log(&self.dir, name));
             }
         }
@@ -128,7 +128,7 @@ impl Datacenter {
     pub fn stop(mut self) -> Result<()> {
         for agent in [&mut self.client, &mut self.server] {
             agent.process.signal(Signal::TERM)?;
-            agent.process.wait_end(WAIT_TIMEOUT).context("an agent does not end")?;
+            agent.process.wait_end(*WAIT_TIMEOUT).context("an agent does not end")?;
         }
         Ok(())
     }

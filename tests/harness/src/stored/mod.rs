@@ -28,8 +28,6 @@ pub const SERVERS: &str = include_str!("../../../fixtures/servers.txt");
 /// Requests that write and read an agent's local state.
 pub const AGENT: &str = include_str!("../../../fixtures/agent.txt");
 
-/// How long to wait for a write to propagate or for its asynchronous effects.
-const TIMEOUT: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(50);
 
 /// Fields that depend on the time of the response or on the release, such as the status of API gateways.
@@ -159,7 +157,7 @@ pub fn wait_same(http: SocketAddr, before: &Answers, param: &str, except: &[&str
         if open.is_empty() {
             return Ok(());
         }
-        if start.elapsed() > TIMEOUT {
+        if start.elapsed() > *crate::cluster::WAIT_TIMEOUT {
             bail!("{} answers are not as they were:\n{}", open.len(), different.join("\n"));
         }
         thread::sleep(STEP);

@@ -34,7 +34,7 @@ pub struct Recorded {
 /// # Errors
 /// The binary rejects a request, or an I/O operation fails.
 pub fn record(binary: &Path, into: &Path) -> Result<()> {
-    let dir = tempfile::Builder::new().prefix("record-").tempdir()?;
+    let dir = crate::scratch("record-")?;
     configure(into, dir.path())?;
     let extra = into.join("extra.txt");
     let extra = if extra.exists() { std::fs::read_to_string(extra)? } else { String::new() };

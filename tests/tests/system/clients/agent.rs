@@ -1,12 +1,10 @@
 //! A single server with a few services, for the tests of third-party clients.
 
 use anyhow::{Result, ensure};
+use harness::cluster::WAIT_TIMEOUT;
 use harness::process::{Child, HttpResponse, binary, call, clean_command, free_ports};
 use serde_json::Value;
-use std::{fs::File, net::SocketAddr, process::Stdio, time::Duration};
-
-/// A generous timeout for anything that a process does.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+use std::{fs::File, net::SocketAddr, process::Stdio};
 
 /// The services that every test gets: two instances of `web`, `six` with an IPv6 address, and `broken` with a failing check.
 const SERVICES: &str = r#"
@@ -49,7 +47,7 @@ pub(crate) struct Agent {
 impl Agent {
     /// Starts the agent, and waits until it leads and its services are in the catalog. `more` is extra configuration.
     pub(crate) fn start(more: &str) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("clients-").tempdir()?;
+        let dir = harness::scratch("clients-")?;
         let ports = free_ports(6)?;
         let [http, dns, lan, wan, rpc, grpc] = ports[..] else { anyhow::bail!("too few ports") };
         let config = format!(
@@ -77,7 +75,7 @@ impl Agent {
             let named = ["web", "six", "broken"].iter().all(|name| services.body.contains(name));
             (named && nodes.body.contains("lan_ipv4")).then_some(())
         };
-        let up = agent.process.wait_until(WAIT_TIMEOUT, complete);
+        let up = agent.process.wait_until(*WAIT_TIMEOUT, complete);
         ensure!(up.is_some(), "the agent did not come up:\n{}", agent.log());
         Ok(agent)
     }

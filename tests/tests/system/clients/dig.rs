@@ -2,7 +2,6 @@
 
 use super::agent::Agent;
 use anyhow::{Context, Result, ensure};
-use harness::tools::installed;
 use std::process::Command;
 
 /// A response, parsed from the output of `dig`.
@@ -75,9 +74,6 @@ fn data<'a>(rows: &'a [Row], kind: &str) -> Vec<&'a str> {
 
 #[test]
 fn every_record_type() -> Result<()> {
-    if !installed("dig", "-v") {
-        return Ok(());
-    }
     let agent = Agent::start("")?;
     for way in ["+notcp", "+tcp"] {
         let ask = |arguments: &str| agent.dig(&format!("{way} {arguments}"));
@@ -134,9 +130,6 @@ fn every_record_type() -> Result<()> {
 
 #[test]
 fn sizes_and_extensions() -> Result<()> {
-    if !installed("dig", "-v") {
-        return Ok(());
-    }
     let agent = Agent::start("dns_config { enable_truncate = true }")?;
     for n in 0..60 {
         agent.register(&serde_json::json!({

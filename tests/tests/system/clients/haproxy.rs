@@ -1,9 +1,9 @@
 //! HAProxy with a `server-template` that it fills from SRV records.
 
-use super::agent::{Agent, WAIT_TIMEOUT};
+use super::agent::Agent;
 use anyhow::{Context, Result, ensure};
+use harness::cluster::WAIT_TIMEOUT;
 use harness::process::{Child, call, free_ports};
-use harness::tools::installed;
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -70,9 +70,6 @@ fn answer(mut stream: TcpStream, name: &str) -> std::io::Result<()> {
 
 #[test]
 fn server_template() -> Result<()> {
-    if !installed("haproxy", "-v") {
-        return Ok(());
-    }
     let agent = Agent::start("")?;
     let (first, second) = (Backend::start("first")?, Backend::start("second")?);
     let front = SocketAddr::from(([127, 0, 0, 1], *free_ports(1)?.first().context("no port")?));
@@ -103,7 +100,7 @@ fn server_template() -> Result<()> {
     let mut becomes = |want: &[&str]| -> Result<()> {
         let want: BTreeSet<String> = want.iter().map(|&w| w.to_owned()).collect();
         let mut last = BTreeSet::new();
-        let reached = haproxy.wait_until(WAIT_TIMEOUT, || {
+        let reached = haproxy.wait_until(*WAIT_TIMEOUT, || {
             last = answering();
             (last == want).then_some(())
         });

@@ -1,16 +1,17 @@
 //! Tests with the Python client library py-consul.
 
-use super::agent::{Agent, WAIT_TIMEOUT};
+use super::agent::Agent;
 use anyhow::{Context, Result, ensure};
+use harness::cluster::WAIT_TIMEOUT;
 use harness::{
     process::{Child, clean_command},
-    tools::client,
+    tools::python,
 };
 use std::{fs::File, path::Path, process::Stdio};
 
 #[test]
 fn py_consul() -> Result<()> {
-    let Some(python) = client("python").map(|dir| dir.join("bin/python")) else { return Ok(()) };
+    let python = python()?;
     let agent = Agent::start("")?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/clients/py_consul.py");
     let log = agent.dir.path().join("python.log");
@@ -18,7 +19,7 @@ fn py_consul() -> Result<()> {
     let mut command = clean_command(&python);
     command.arg(script).arg(agent.http.port().to_string());
     command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
-    let ended = Child::start(&mut command)?.wait_end(WAIT_TIMEOUT * 4);
+    let ended = Child::start(&mut command)?.wait_end(*WAIT_TIMEOUT * 4);
     let text = std::fs::read_to_string(&log).unwrap_or_default();
     let status = ended.with_context(|| format!("the script does not end:\n{text}"))?;
     ensure!(status.success(), "the script failed:\n{text}\nThe agent says:\n{}", agent.log());

@@ -5,7 +5,6 @@ use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::query_dns,
     process::{Child, binary, clean_command, free_ports, now},
-    tools::{installed, skipped},
 };
 use rustix::process::Signal;
 use std::{
@@ -25,11 +24,7 @@ struct Disk {
 }
 
 impl Disk {
-    fn mount(agent: &Agent) -> Result<Option<Self>> {
-        if !Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|out| out.status.success()) {
-            skipped("a small disk needs root and a mount namespace");
-            return Ok(None);
-        }
+    fn mount(agent: &Agent) -> Result<Self> {
         let (at, pid_file) = (agent.path("new/data"), agent.path("holder"));
         fs::create_dir_all(&at)?;
         let script = r#"mount -t tmpfs -o size=1m disk "$0" && echo $$ >"$1" && exec sleep 600"#;
@@ -37,7 +32,7 @@ impl Disk {
             Child::start(Command::new("unshare").args(["-m", "sh", "-c", script]).arg(&at).arg(&pid_file))?;
         let pid = agent
             .wait("the mount", || Some(fs::read_to_string(&pid_file).ok()?.strip_suffix('\n')?.to_owned()))?;
-        Ok(Some(Self { _holder: holder, pid, at: at.display().to_string() }))
+        Ok(Self { _holder: holder, pid, at: at.display().to_string() })
     }
 
     fn path(&self, below: &str) -> PathBuf {
@@ -67,7 +62,7 @@ fn kill(agent: &mut Agent) -> Result<()> {
 fn a_client_starts_on_a_full_or_read_only_disk_and_recovers() -> Result<()> {
     for is_full in [true, false] {
         let mut agent = Agent::new()?;
-        let Some(disk) = Disk::mount(&agent)? else { return Ok(()) };
+        let disk = Disk::mount(&agent)?;
         let put = |agent: &Agent, path: &str, body: &str| {
             agent.call("PUT", &format!("/v1/agent/{path}"), body).status
         };
@@ -114,10 +109,6 @@ fn a_client_starts_on_a_full_or_read_only_disk_and_recovers() -> Result<()> {
 #[test]
 fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Result<()> {
     const FILES: usize = 300;
-    if !installed("prlimit", "--version") {
-        skipped("prlimit is not installed");
-        return Ok(());
-    }
     let mut agent = Agent::new()?;
     let ports = free_ports(2)?;
     let create =

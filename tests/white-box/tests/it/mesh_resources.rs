@@ -416,8 +416,8 @@ fn files(dir: &Path) -> Result<()> {
 
 #[test]
 fn envoy_accepts_recorded_configurations() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
-    let scratch = tempfile::tempdir()?;
+    let envoy = envoy()?;
+    let scratch = harness::scratch("test-")?;
     files(scratch.path())?;
     let grpc = json!({ "api_type": "DELTA_GRPC", "transport_api_version": "V3", "grpc_services": [{ "envoy_grpc": { "cluster_name": "agent" } }] });
     let place = json!({ "address": { "socket_address": { "address": "127.0.0.1", "port_value": 8502 } } });

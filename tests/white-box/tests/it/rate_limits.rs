@@ -25,7 +25,7 @@ fn read(node: &Node, token: &str) -> u16 {
 /// The status code of a gRPC call without a token.
 #[tokio::main(flavor = "current_thread")]
 async fn grpc_code(server: SocketAddr) -> Option<i32> {
-    let keepalive = Keepalive { interval: WAIT_TIMEOUT, timeout: WAIT_TIMEOUT };
+    let keepalive = Keepalive { interval: *WAIT_TIMEOUT, timeout: *WAIT_TIMEOUT };
     let mut client = Client::new(tokio::net::TcpStream::connect(server).await.ok()?, keepalive).await.ok()?;
     let (sender, body) = grpc::channel();
     sender.send(()).await.ok()?;

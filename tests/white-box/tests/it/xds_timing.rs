@@ -171,7 +171,7 @@ async fn a_built_in_proxy_gets_the_same_plans_by_stream_and_by_polling() -> anyh
         node.metadata.get_or_insert_default().fields.insert(key.into(), value.into());
     }
     let request = |type_url: &str| DeltaDiscoveryRequest { type_url: type_url.into(), ..Default::default() };
-    let scratch = tempfile::tempdir()?;
+    let scratch = harness::scratch("test-")?;
     let (socket, patience) = (scratch.path().join("xds"), Duration::from_secs(60));
     let keepalive = grpc::Keepalive { interval: patience, timeout: patience };
     let (listener, router) =

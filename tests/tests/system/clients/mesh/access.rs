@@ -127,7 +127,7 @@ impl Caller {
         head.extend(token.map(|token| format!("Authorization: Bearer {}\r\n", signed(token))));
         let stream = TcpStream::connect(local(port))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(CHANGE))?;
+        stream.set_read_timeout(Some(*WAIT_TIMEOUT))?;
         let mut tls =
             StreamOwned::new(ClientConnection::new(self.tls.clone(), "sidecar".try_into()?)?, stream);
         tls.write_all(format!("{head}\r\n").as_bytes())?;

@@ -15,7 +15,7 @@ fn three(envoy: &Path) -> Result<[Mesh; 3]> {
 
 #[test]
 fn proxies_survive_leader_loss_and_restarts() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let [mut one, mut two, _three] = three(&envoy)?;
     let to_db = free_ports(1)?[0];
     two.register("db", "db", application("db")?, &no_meta(), &json!([]))?;
@@ -46,7 +46,7 @@ fn proxies_survive_leader_loss_and_restarts() -> Result<()> {
 #[test]
 fn a_storm_of_changes_ends_in_the_newest_state() -> Result<()> {
     const CHANGES: usize = 500;
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "", "")?;
     let to_db = free_ports(1)?[0];
     mesh.config(json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } }))?;
@@ -69,7 +69,7 @@ fn a_storm_of_changes_ends_in_the_newest_state() -> Result<()> {
 #[test]
 fn short_lived_certificates_fail_no_connection() -> Result<()> {
     const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     // Enable ACLs, to show that certificate renewal needs no permissions beyond the proxies' own.
     let acl = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" }} }}\ndefault_intention_policy = \"allow\""
@@ -99,7 +99,7 @@ fn short_lived_certificates_fail_no_connection() -> Result<()> {
             .is_some_and(|now| now.len() == 2 && now.iter().zip(&first).all(|(now, then)| now != then))
     };
     // Each call is a new connection from one sidecar to the other.
-    let (mut calls, end) = (0, now() + 2 * CHANGE);
+    let (mut calls, end) = (0, now() + 2 * *WAIT_TIMEOUT);
     while !newer(&ends()) {
         ensure!(now() < end, "the certificates of {first:?} are not renewed:\n{}", mesh.log("log"));
         for _ in 0..50 {
@@ -115,7 +115,7 @@ fn short_lived_certificates_fail_no_connection() -> Result<()> {
 fn a_proxy_follows_the_policy_of_its_token() -> Result<()> {
     const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
     const WEB: &str = "e0000000-0000-4000-8000-00000000000f";
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let acl = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" }} }}\ndefault_intention_policy = \"allow\""
     );

@@ -9,11 +9,10 @@ mod refusals;
 mod services;
 mod tokens;
 
-use super::agent::WAIT_TIMEOUT;
-use crate::files::IsolatedProcess;
 use anyhow::{Context, Result, ensure};
+use harness::cluster::WAIT_TIMEOUT;
 use harness::process::{Child, HttpResponse, binary, call, clean_command, free_ports, now};
-use harness::tools::{client, envoy, installed, python, skipped};
+use harness::tools::{client, envoy, passes, script};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::{
@@ -26,9 +25,6 @@ use std::{
     thread,
     time::Duration,
 };
-
-/// A generous timeout for a change to reach a proxy.
-const CHANGE: Duration = Duration::from_secs(30);
 
 fn local(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
@@ -166,7 +162,7 @@ impl Mesh {
         token: &'static str,
     ) -> Result<Self> {
         let tls = grpc_tls.map_or(-1, i32::from);
-        let dir = tempfile::Builder::new().prefix("mesh-").tempdir()?;
+        let dir = harness::scratch("mesh-")?;
         let ports = free_ports(5)?;
         let [http, lan, rpc, grpc, wan] = ports[..] else { anyhow::bail!("too few ports") };
         let config = format!(
@@ -200,7 +196,7 @@ impl Mesh {
             let nodes = call(at, "GET", "/v1/catalog/nodes", "", token);
             (roots.body.contains("RootCert") && nodes.body.contains("\"Node\"")).then_some(())
         };
-        let up = self.agent.wait_until(WAIT_TIMEOUT, ready);
+        let up = self.agent.wait_until(*WAIT_TIMEOUT, ready);
         ensure!(up.is_some(), "the agent did not come up:\n{}", self.log("log"));
         Ok(())
     }
@@ -208,7 +204,7 @@ impl Mesh {
     /// Stops the agent gracefully, and starts it again.
     fn restart(&mut self) -> Result<()> {
         self.agent.signal(Signal::TERM)?;
-        ensure!(self.agent.wait_end(WAIT_TIMEOUT).is_some(), "the agent does not end");
+        ensure!(self.agent.wait_end(*WAIT_TIMEOUT).is_some(), "the agent does not end");
         self.agent = start_agent(self.dir.path())?;
         self.is_up()
     }
@@ -271,7 +267,7 @@ impl Mesh {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = Child::start(&mut command)?;
         let ready = || (get(admin, "/ready", "x").0 == 200).then_some(());
-        let up = child.wait_until(WAIT_TIMEOUT, ready);
+        let up = child.wait_until(*WAIT_TIMEOUT, ready);
         self.proxies.push((name.to_owned(), child));
         self.admins.push(admin);
         ensure!(
@@ -313,7 +309,7 @@ impl Mesh {
         look: impl Fn() -> T,
         holds: impl Fn(&T) -> bool,
     ) -> Result<T> {
-        self.within(CHANGE, what, look, holds)
+        self.within(*WAIT_TIMEOUT, what, look, holds)
     }
 
     fn within<T: std::fmt::Debug>(

@@ -13,7 +13,7 @@ fn register_in(mesh: &Mesh, namespace: &str, name: &str, port: u16, upstreams: &
 
 #[test]
 fn namespaces_call_each_other_as_intended() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "", "")?;
     let ports = free_ports(3)?;
     let [to_cart, to_api, from_shop] = ports[..] else { anyhow::bail!("too few ports") };
@@ -72,7 +72,7 @@ fn namespaces_call_each_other_as_intended() -> Result<()> {
 
 #[test]
 fn gateways_lead_to_services_of_other_namespaces() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "", "")?;
     let ports = free_ports(7)?;
     let [http, tcp, api, to_old, in_port, api_port, out_port] = ports[..] else {
@@ -143,7 +143,7 @@ fn gateways_lead_to_services_of_other_namespaces() -> Result<()> {
 
 #[test]
 fn partitions_reach_each_other_through_gateways() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut one = Mesh::start(envoy.clone(), "", "")?;
     one.put("/v1/partition", &json!({ "Name": "team" }))?;
     let join = format!("server = false\npartition = \"team\"\nretry_join = [\"127.0.0.1:{}\"]", one.lan);

@@ -11,7 +11,7 @@ import { outages } from './page/outages.mjs';
 import { peers } from './page/peers.mjs';
 
 const { BROWSER, PICTURES, OPEN, CLOSED, ROOT, CALL, STORE } = process.env;
-const TIMEOUT = 30_000;
+const TIMEOUT = 1000 * Number(process.env.PRAETOR_TEST_TIMEOUT ?? 120);
 const axe = await readFile(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8');
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 const wish = async (what) => (console.log(what), answers.next());

@@ -5,20 +5,13 @@ use std::process::ChildStdin;
 
 const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
 
-/// Returns the browser and the packages that drive it. Reports a skip and returns `None` if they are unavailable.
-fn browser() -> Result<Option<(PathBuf, PathBuf)>> {
-    let found = ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(|name| {
-        let out = Command::new("sh").args(["-c", &format!("command -v {name}")]).output().ok()?;
-        let path = PathBuf::from(String::from_utf8(out.stdout).ok()?.trim());
-        path.is_file().then_some(path)
-    });
-    let Some(browser) = found else {
-        skipped("there is no chromium");
-        return Ok(None);
-    };
+/// Returns the browser and the packages that drive it.
+fn browser() -> Result<(PathBuf, PathBuf)> {
+    let found = ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(harness::tools::find);
+    let browser = found.context("there is no chromium")?;
     // Drop CAP_SYS_NICE, or Chromium running as root raises its priority and starves other tests. Non-root users already lack it.
     let _ = rustix::thread::remove_capability_from_bounding_set(rustix::thread::CapabilitySet::SYS_NICE);
-    Ok(client("node").map(|dir| (browser, dir)))
+    Ok((browser, client("node")?))
 }
 
 /// A custom metrics provider that uses the provider API of Consul's UI.
@@ -50,7 +43,7 @@ fn serve(mesh: &mut Mesh, line: &str, back: &mut ChildStdin) -> Result<()> {
     match line {
         "stop" => {
             mesh.agent.signal(Signal::TERM)?;
-            ensure!(mesh.agent.wait_end(WAIT_TIMEOUT).is_some(), "the agent does not end");
+            ensure!(mesh.agent.wait_end(*WAIT_TIMEOUT).is_some(), "the agent does not end");
         }
         "start" => {
             mesh.agent = start_agent(mesh.dir.path())?;
@@ -66,26 +59,15 @@ fn serve(mesh: &mut Mesh, line: &str, back: &mut ChildStdin) -> Result<()> {
 
 #[test]
 fn the_graph_dashboards_and_alerts_work_with_prometheus() -> Result<()> {
-    let _permit = harness::load::deployment();
-    let (Some(envoy), Some((browser, modules))) = (envoy(), browser()?) else { return Ok(()) };
-    if !installed("prometheus", "--version") || !installed("openssl", "version") {
-        return Ok(());
-    }
-    let mut command = clean_command(&python());
-    command
-        .args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/mesh/monitoring.py")])
-        .arg(binary()?)
-        .arg(envoy);
-    command.arg("--browser").arg(browser).arg("--modules").arg(modules);
-    let out = command.stdin(Stdio::null()).output().context("python cannot be run")?;
-    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&[out.stdout, out.stderr].concat()));
-    Ok(())
+    let (envoy, (browser, modules)) = (envoy()?, browser()?);
+    let mut command = script("mesh/monitoring.py")?;
+    command.arg(binary()?).arg(envoy).arg("--browser").arg(browser).arg("--modules").arg(modules);
+    passes(&mut command)
 }
 
 #[test]
 fn the_ui_works_in_a_browser() -> Result<()> {
-    let _permit = harness::load::deployment();
-    let Some((browser, modules)) = browser()? else { return Ok(()) };
+    let (browser, modules) = browser()?;
     let ports = free_ports(3)?;
     let (to_db, store, for_peers) = (ports[0], ports[1], ports[2]);
     let numbers = format!(
@@ -99,7 +81,7 @@ fn the_ui_works_in_a_browser() -> Result<()> {
         open.built_in(service, &["-sidecar-for", service])?;
     }
     open.reaches(to_db, "/", "x", "db")?;
-    let scripts = tempfile::tempdir()?;
+    let scripts = harness::scratch("test-")?;
     let provider = scripts.path().join("coins.js");
     std::fs::write(&provider, PROVIDER)?;
     let acl = format!(

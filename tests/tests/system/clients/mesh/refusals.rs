@@ -8,8 +8,8 @@ const REGEX_LIMIT: &str =
     "layered_runtime: {layers: [{name: test, static_layer: {re2.max_program_size.error_level: 2000}}]}";
 
 /// Starts `db` and two callers that can reach it, `web` and `shop`.
-fn callers(protocol: &str) -> Result<Option<(Mesh, [u16; 2])>> {
-    let Some(envoy) = envoy() else { return Ok(None) };
+fn callers(protocol: &str) -> Result<(Mesh, [u16; 2])> {
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "default_intention_policy = \"deny\"", "")?;
     let ports = free_ports(2)?;
     mesh.config(json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": protocol } }))?;
@@ -22,7 +22,7 @@ fn callers(protocol: &str) -> Result<Option<(Mesh, [u16; 2])>> {
         mesh.proxy(service, &["-sidecar-for", service, "--", "--config-yaml", REGEX_LIMIT], "")?;
     }
     ports.iter().try_for_each(|port| mesh.reaches(*port, "/", "x", "db"))?;
-    Ok(Some((mesh, [ports[0], ports[1]])))
+    Ok((mesh, [ports[0], ports[1]]))
 }
 
 fn allow(name: &str) -> Value {
@@ -46,7 +46,7 @@ fn refused(mesh: &Mesh) -> impl Fn() -> Vec<Value> {
 
 #[test]
 fn denials_hold_when_a_proxy_rejects_its_rules() -> Result<()> {
-    let Some((mesh, [from_web, from_shop])) = callers("http")? else { return Ok(()) };
+    let (mesh, [from_web, from_shop]) = callers("http")?;
     let permission = json!({ "Action": "allow", "HTTP": { "PathRegex": TOO_LARGE } });
     let odd = json!({ "Name": "odd", "Permissions": [permission] });
     mesh.config(intentions(&json!([allow("shop"), odd])))?;
@@ -67,7 +67,7 @@ fn denials_hold_when_a_proxy_rejects_its_rules() -> Result<()> {
 
 #[test]
 fn denials_hold_when_a_proxy_rejects_its_listener() -> Result<()> {
-    let Some((mesh, [from_web, from_shop])) = callers("tcp")? else { return Ok(()) };
+    let (mesh, [from_web, from_shop]) = callers("tcp")?;
     let filter = json!({ "ResourceType": "listener", "TrafficDirection": "inbound" });
     let patch = json!({ "ResourceFilter": filter, "Op": "add", "Path": "/address/socket_address/address", "Value": "no address" });
     let wrong = json!({ "Name": "builtin/property-override", "Arguments": { "Patches": [patch] } });
@@ -90,7 +90,7 @@ fn denials_hold_when_a_proxy_rejects_its_listener() -> Result<()> {
 
 #[test]
 fn rapid_changes_leave_no_cluster_warming() -> Result<()> {
-    let Some((mesh, [from_web, _])) = callers("http")? else { return Ok(()) };
+    let (mesh, [from_web, _]) = callers("http")?;
     mesh.register("backup", "backup", application("backup")?, &no_meta(), &json!([]))?;
     for change in 0..40 {
         // Each change renames or reconfigures the Envoy clusters, possibly while the previous ones are still warming.

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn sidecars_follow_intentions_and_chains() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "", "")?;
     let ports = free_ports(2)?;
     let (to_db, to_api) = (ports[0], ports[1]);
@@ -106,7 +106,7 @@ fn sidecars_follow_intentions_and_chains() -> Result<()> {
 
 #[test]
 fn gateways_route_ingress_and_egress() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "", "")?;
     let ports = free_ports(5)?;
     let [to_old, http, tcp, outside, _] = ports[..] else { anyhow::bail!("too few ports") };
@@ -185,7 +185,7 @@ fn gateways_route_ingress_and_egress() -> Result<()> {
 
 #[test]
 fn connections_outlive_agents_and_certificates() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "", "")?;
     let to_db = free_ports(1)?[0];
     mesh.register("db", "db", echo()?, &no_meta(), &json!([]))?;
@@ -220,7 +220,7 @@ fn connections_outlive_agents_and_certificates() -> Result<()> {
     };
     // An agent starts each leaf certificate renewal at a random time within this window.
     let window = Duration::from_secs(30);
-    mesh.within(window + CHANGE, "new certificates", certificates, all_new)?;
+    mesh.within(window + *WAIT_TIMEOUT, "new certificates", certificates, all_new)?;
     let draining = || {
         let all = mesh.admins.iter().map(|admin| get(*admin, "/stats?filter=draining", "x").1);
         all.filter(|text| text.lines().any(|l| l.contains("draining: ") && !l.ends_with(": 0"))).count()
@@ -272,7 +272,7 @@ fn connections_need_no_envoy() -> Result<()> {
 
 #[test]
 fn the_built_in_proxy_and_envoy_reach_each_other() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "", "")?;
     let ports = free_ports(2)?;
     mesh.register("a", "a", application("a")?, &no_meta(), &json!([upstream("b", ports[0])]))?;
@@ -336,18 +336,16 @@ fn redirected(envoy: PathBuf) -> Result<()> {
     mesh.until("a virtual address leads to the service", || visit(&address), reached)?;
 
     // Repeat with only iptables available.
-    let only = tempfile::tempdir()?;
-    if installed("iptables", "--version") {
-        for program in ["iptables", "iptables-restore"] {
-            std::os::unix::fs::symlink(format!("/usr/sbin/{program}"), only.path().join(program))?;
-        }
-        let deleted = Command::new("nft").args(["delete", "table", "ip", "consul_proxy"]).status()?;
-        ensure!(deleted.success() && visit(&address).is_empty(), "there is another way to the service");
-        // Running the command twice must be harmless.
-        redirect(Some(only.path()))?;
-        redirect(Some(only.path()))?;
-        mesh.until("iptables leads there, too", || visit(&address), reached)?;
+    let only = harness::scratch("test-")?;
+    for program in ["iptables", "iptables-restore"] {
+        std::os::unix::fs::symlink(format!("/usr/sbin/{program}"), only.path().join(program))?;
     }
+    let deleted = Command::new("nft").args(["delete", "table", "ip", "consul_proxy"]).status()?;
+    ensure!(deleted.success() && visit(&address).is_empty(), "there is another way to the service");
+    // Running the command twice must be harmless.
+    redirect(Some(only.path()))?;
+    redirect(Some(only.path()))?;
+    mesh.until("iptables leads there, too", || visit(&address), reached)?;
     mesh.put("/v1/connect/intentions/exact?source=web&destination=db", &json!({ "Action": "deny" }))?;
     mesh.until("an intention stops it", || visit(&address), String::is_empty)?;
 
@@ -395,22 +393,18 @@ fn redirected(envoy: PathBuf) -> Result<()> {
 
 #[test]
 fn the_transparent_proxy_routes_redirected_connections() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
-    if !installed("nft", "--version") {
-        return Ok(());
+    let envoy = envoy()?;
+    harness::needs::ensure_own_network()?;
+    harness::federation::run("ip", &["route", "add", "240.0.0.0/4", "dev", "lo", "src", "127.0.0.1"])?;
+    for address in [OUTSIDE, DIALED_DIRECTLY] {
+        harness::federation::run("ip", &["addr", "add", address, "dev", "lo"])?;
     }
-    let route = format!(
-        "ip route add 240.0.0.0/4 dev lo src 127.0.0.1 && ip addr add {OUTSIDE}/32 dev lo && ip addr add {DIALED_DIRECTLY}/32 dev lo"
-    );
-    let Some(alone) = IsolatedProcess::start(Path::new("sleep"), &["600"], &route)? else {
-        return Ok(());
-    };
-    alone.within(|| Some(redirected(envoy))).context("the network cannot be entered")?
+    redirected(envoy)
 }
 
 #[test]
 fn gateways_join_datacenters() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let primary = "primary_datacenter = \"dc1\"\n";
     let mut one = Mesh::start(envoy.clone(), primary, "")?;
     let join = format!("datacenter = \"dc2\"\nretry_join_wan = [\"127.0.0.1:{}\"]", one.wan);
@@ -440,7 +434,7 @@ fn gateways_join_datacenters() -> Result<()> {
 #[test]
 fn a_proxy_gets_only_the_identities_its_token_allows() -> Result<()> {
     const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let acl = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" agent = \"{ROOT}\" }} }}"
     );
@@ -495,13 +489,13 @@ fn a_proxy_gets_only_the_identities_its_token_allows() -> Result<()> {
         let text = mesh.log("wrong");
         (text.contains("lacks permission") || text.contains("Permission denied")).then_some(())
     };
-    ensure!(wrong.wait_until(WAIT_TIMEOUT, refused).is_some(), "{}", mesh.log("wrong"));
+    ensure!(wrong.wait_until(*WAIT_TIMEOUT, refused).is_some(), "{}", mesh.log("wrong"));
     Ok(())
 }
 
 #[test]
 fn checks_pass_through_proxies_and_faults_are_found() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = Mesh::start(envoy, "", "")?;
     let (port, to_db) = (application("db")?, free_ports(1)?[0]);
     let check = json!({ "HTTP": format!("http://127.0.0.1:{port}/health"), "Interval": "1s" });
@@ -549,8 +543,8 @@ fn checks_pass_through_proxies_and_faults_are_found() -> Result<()> {
 
 #[test]
 fn proxies_are_configured_over_tls() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
-    let dir = tempfile::tempdir()?;
+    let envoy = envoy()?;
+    let dir = harness::scratch("test-")?;
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
     let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
     std::fs::write(&cert, own.cert.pem())?;
@@ -574,7 +568,7 @@ fn proxies_are_configured_over_tls() -> Result<()> {
 
 #[test]
 fn an_explanation_judges_the_service_that_answers() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mesh = Mesh::start(envoy, "default_intention_policy = \"deny\"", "")?;
     let ports = free_ports(3)?;
     for (name, port) in ["db", "newer"].into_iter().zip(&ports) {

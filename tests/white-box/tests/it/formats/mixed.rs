@@ -26,7 +26,7 @@ fn ask(server: &Node, format: Option<u8>, request: &Request) -> Result<(u8, Answ
     format.into_iter().for_each(|format| put_frame(&mut out, Kind::Request, 0, &[format]));
     put_frame(&mut out, Kind::Request, 1, &codec::encode(request)?);
     let mut stream = TcpStream::connect(server.rpc())?;
-    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    stream.set_read_timeout(Some(*WAIT_TIMEOUT))?;
     stream.write_all(&out)?;
     let (mut received, mut chunk) = (BytesMut::new(), [0; 4096]);
     loop {

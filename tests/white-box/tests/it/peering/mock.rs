@@ -48,7 +48,7 @@ async fn offer(
     let message = Protocol::new(&Default::default()).send(kind, &id.into(), value);
     sender.send(message).await.map_err(|e| anyhow!("{e:?}"))?;
     loop {
-        let bytes = timeout(WAIT_TIMEOUT, receiver.next(usize::MAX)).await?.map_err(|e| anyhow!("{e:?}"))?;
+        let bytes = timeout(*WAIT_TIMEOUT, receiver.next(usize::MAX)).await?.map_err(|e| anyhow!("{e:?}"))?;
         match Message::decode(bytes.context("the stream ended")?)?.payload {
             Some(Payload::Request(request)) if !request.nonce.is_empty() => {
                 return Ok(request.error.map(|error| error.message).unwrap_or_default());
@@ -72,7 +72,7 @@ async fn a_misbehaving_peer_is_refused() -> Result<()> {
     let token = Token::decode(&generate_token(&cluster, "mock")?).map_err(|e| anyhow!("{e}"))?;
     register(&cluster, "web", "critical")?;
     let (id, secret) = (token.peer_id.as_str(), token.secret.expose());
-    let keepalive = Keepalive { interval: WAIT_TIMEOUT, timeout: WAIT_TIMEOUT };
+    let keepalive = Keepalive { interval: *WAIT_TIMEOUT, timeout: *WAIT_TIMEOUT };
     let client = Client::new(TcpStream::connect((agent(&cluster).ip, port)).await?, keepalive).await;
     let client = &mut client.map_err(|e| anyhow!("{e:?}"))?;
 
@@ -127,7 +127,7 @@ async fn a_misbehaving_peer_is_refused() -> Result<()> {
     let private = Request { url: "type.googleapis.com/acl.Tokens".into(), ..Request::default() };
     sender.send(Payload::Request(private).into()).await.map_err(|e| anyhow!("{e:?}"))?;
     let end = loop {
-        match timeout(WAIT_TIMEOUT, receiver.next(usize::MAX)).await? {
+        match timeout(*WAIT_TIMEOUT, receiver.next(usize::MAX)).await? {
             Ok(Some(_heartbeat)) => {}
             end => break end,
         }
@@ -150,13 +150,13 @@ async fn the_peering_server_name_reaches_only_the_peering_service() -> Result<()
     let (token, foreign) = (decode(&cluster)?, decode(&other)?);
     let address = token.addresses[0].parse()?;
     let connect = async |roots| {
-        let stream = TokioNet.connect(None, address, WAIT_TIMEOUT).await?;
+        let stream = TokioNet.connect(None, address, *WAIT_TIMEOUT).await?;
         tls::connect_peer(stream, &token.server_name, roots).await
     };
     let refusal = connect(&foreign.roots).await.err().context("another CA was accepted")?;
     ensure!(refusal.to_string().contains("not signed by the peer's CA"), "{refusal}");
 
-    let keepalive = Keepalive { interval: WAIT_TIMEOUT, timeout: WAIT_TIMEOUT };
+    let keepalive = Keepalive { interval: *WAIT_TIMEOUT, timeout: *WAIT_TIMEOUT };
     let health = async |client: &mut Client| {
         let (sender, body) = grpc::channel();
         sender.send(()).await.expect("room in the queue");

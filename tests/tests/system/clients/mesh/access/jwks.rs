@@ -33,7 +33,7 @@ fn jwks_server(name: &str) -> Result<(u16, String)> {
 
 #[test]
 fn keys_come_only_from_a_verified_server() -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
+    let envoy = envoy()?;
     let mut mesh = start(envoy, "")?;
     let (by_name, by_ip, public) =
         (jwks_server("localhost")?, jwks_server("127.0.0.1")?, jwks_server("localhost")?);

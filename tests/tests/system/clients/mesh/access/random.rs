@@ -25,10 +25,8 @@ fn decisions_match_the_model_with_default_deny() -> Result<()> {
 }
 
 fn seeded(config: &str, default: bool) -> Result<()> {
-    let Some(envoy) = envoy() else { return Ok(()) };
-    let seed =
-        std::env::var("PRAETOR_SEED").map_or_else(|_| Ok(rand::random()), |seed| seed.parse::<u64>())?;
-    println!("PRAETOR_SEED={seed}");
+    let envoy = envoy()?;
+    let seed = harness::seed();
     run(start(envoy, config)?, default, &mut ChaCha8Rng::seed_from_u64(seed))
         .with_context(|| format!("replay with PRAETOR_SEED={seed}"))
 }
