@@ -44,6 +44,28 @@ fn data_directories_of_the_fourth_format_open_whole() -> Result<()> {
 }
 
 #[test]
+fn data_directories_of_the_fifth_format_open_whole() -> Result<()> {
+    open_data_directories(5)
+}
+
+#[test]
+fn replicated_prefixes_of_the_fifth_format_open_and_are_restored() -> Result<()> {
+    let dir = harness::scratch("test-")?;
+    let (recorded, archive) = unpack(&recording(5).join("secondary"), dir.path())?;
+    let both = Datacenter::start(&binary()?, dir.path())?;
+    let write = || call(both.server(), "PUT", "/v1/kv/shared/motd", "changed", "").status;
+    wait_same(both.server(), &recorded.server, "", &[])?;
+    ensure!(write() == 400, "the replica is writable");
+
+    both.command(&["kv", "replication", "disable", "shared/"])?;
+    ensure!(write() == 200);
+    both.command(&["snapshot", "restore", &archive.display().to_string()])?;
+    wait_same(both.server(), &recorded.server, "", &INDEX_FIELDS)?;
+    ensure!(write() == 400, "the restored replica is writable");
+    both.stop()
+}
+
+#[test]
 fn export_resources_of_the_third_format_are_converted_by_the_first_write() -> Result<()> {
     const RESOURCE: &str = "/api/multicluster/v2/exportedservices/databases";
     ensure_own_network()?;
@@ -99,6 +121,11 @@ fn archives_of_the_third_format_are_restored_whole() -> Result<()> {
 #[test]
 fn archives_of_the_fourth_format_are_restored_whole() -> Result<()> {
     restore_archive(4)
+}
+
+#[test]
+fn archives_of_the_fifth_format_are_restored_whole() -> Result<()> {
+    restore_archive(5)
 }
 
 fn restore_archive(format: u8) -> Result<()> {
