@@ -22,8 +22,8 @@ impl Local for Program {
             .map_err(|e| e.to_string())
     }
 
-    fn check_startup(&self, config: &RuntimeConfig) -> Result<(), String> {
-        crate::preflight::everything(config).map_err(|e| e.to_string())
+    fn startup_problems(&self, config: &RuntimeConfig) -> Vec<config::startup::Problem> {
+        crate::preflight::everything(config)
     }
 
     fn host_problems(&self, config: &RuntimeConfig) -> Vec<String> {

@@ -114,7 +114,7 @@ pub(crate) async fn prepare(
         saved.check(&local.node, unix_s(&*world.clock))?;
         load_tls()?.learn(saved.learned()).map_err(|e| e.to_string())?;
         let built = loader.load_over(Some(&saved.config))?;
-        config::startup::check(&built.config)?;
+        config::startup::check(&built.config).map_err(|problem| problem.message)?;
         loader.set(&saved.config);
         let (file, loader) = (file.clone(), loader.clone());
         Ok((

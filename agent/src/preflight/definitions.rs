@@ -1,28 +1,59 @@
-//! Registers the configured services and checks in an empty registry, to find the definition that is rejected.
+//! Registers the configured services and checks in an empty registry, to find the definitions that are rejected.
 
-use crate::{convert, error::StartError};
-use checks::FileDefinitions;
-use config::{RuntimeConfig, origin::located};
-use local::LocalError;
-use types::definition::{CheckDefinition, ServiceDefinition};
+use crate::convert;
+use checks::{FileDefinitions, LoadError, ScriptPermission};
+use config::{RuntimeConfig, origin::located, startup::Problem};
+use types::{
+    Str,
+    definition::{CheckDefinition, ServiceDefinition},
+};
 
-/// Registers the first `count` service and check definitions of the configuration, counting services first.
-fn register(config: &RuntimeConfig, count: usize) -> Result<(), LocalError> {
-    let services: Vec<_> = config.services.iter().take(count).cloned().collect();
-    let checks = config.checks.iter().take(count - services.len()).cloned().collect();
-    let files = FileDefinitions { services, checks, ..FileDefinitions::default() };
-    files.validate(&convert::local(config, &config.node.id, None))
+/// What a valid definition may need from outside the files.
+#[derive(Clone, Copy, PartialEq)]
+enum Need {
+    Scripts,
+    SidecarPort,
+    Service,
 }
 
-pub(super) fn check(config: &RuntimeConfig) -> Result<(), StartError> {
-    register(config, usize::MAX).map_err(|e| StartError::Setting(explain(config, &e)))
+const REMEDIES: [(Need, &str); 3] = [
+    (Need::Scripts, "the flag -enable-local-script-checks or -enable-script-checks"),
+    (Need::SidecarPort, "more sidecar ports from -hcl or another file"),
+    (Need::Service, "that service registered through the API beforehand, or defined in another file"),
+];
+
+/// Registers the definitions as if every need other than `tested` were met.
+fn register(config: &RuntimeConfig, tested: Option<Need>) -> Result<(), LoadError> {
+    let mut local = convert::local(config, &config.node.id, None);
+    let mut checks = config.checks.clone();
+    if tested != Some(Need::Scripts) {
+        local.scripts = ScriptPermission::All;
+    }
+    if tested != Some(Need::SidecarPort) {
+        local.sidecar_ports = Some(*checks::SIDECAR_PORTS_DEFAULT.start()..=u16::MAX);
+    }
+    if tested != Some(Need::Service) {
+        for check in &mut checks {
+            check.service_id = Str::default();
+        }
+    }
+    FileDefinitions { services: config.services.clone(), checks, ..FileDefinitions::default() }
+        .validate(&local)
+}
+
+/// Returns the first invalid definition, or else the first definition with each unmet need.
+pub(super) fn problems(config: &RuntimeConfig) -> Vec<Problem> {
+    if let Err(e) = register(config, None) {
+        return vec![Problem::certain(explain(config, &e))];
+    }
+    let unmet =
+        |(need, remedy)| Some(Problem::unless(remedy, explain(config, &register(config, Some(need)).err()?)));
+    REMEDIES.into_iter().filter_map(unmet).collect()
 }
 
 /// Adds the file and line of the definition that caused `error`, if a definition caused it.
-pub(crate) fn explain(config: &RuntimeConfig, error: &LocalError) -> String {
-    // Find the failing definition's position by binary search, because the error has only its name, which may not be unique.
-    let counts: Vec<_> = (1..=config.services.len() + config.checks.len()).collect();
-    let index = counts.partition_point(|count| register(config, *count).as_ref() != Err(error));
+pub(crate) fn explain(config: &RuntimeConfig, error: &LoadError) -> String {
+    let Some(index) = error.position else { return error.to_string() };
     let block = config.written.blocks("services").chain(config.written.blocks("checks")).nth(index);
     let check = index.checked_sub(config.services.len()).and_then(|index| config.checks.get(index));
     let hint = os_service_hint(config.services.get(index), check)

@@ -1,22 +1,19 @@
 //! Checks for settings that the operating system does not support.
 
 use super::{refused, sockets};
-use crate::error::StartError;
 use config::{
     RuntimeConfig,
     merge::{Settings, Value},
     origin::located,
     settings::ListenAddr,
+    startup::Problem,
 };
 use platform::{Feature, Os};
 
-pub(super) fn check(config: &RuntimeConfig, os: Os) -> Result<(), StartError> {
+pub(super) fn check(config: &RuntimeConfig, os: Os) -> Result<(), Problem> {
     let require = |key: &str, feature: Feature| {
         feature.require_on(os).map_err(|e| refused(config, key, format!("{key}: {e}")))
     };
-    if config.log.syslog {
-        require("enable_syslog", Feature::Syslog)?;
-    }
     if config.telemetry.dogstatsd_addr.starts_with("unix://") {
         require("telemetry.dogstatsd_addr", Feature::UnixSockets)?;
     }
@@ -32,7 +29,7 @@ pub(super) fn check(config: &RuntimeConfig, os: Os) -> Result<(), StartError> {
 }
 
 /// Rejects control characters in Windows paths. They come from unescaped backslashes, as in `"C:\temp\new"`.
-fn paths(block: &Settings) -> Result<(), StartError> {
+fn paths(block: &Settings) -> Result<(), Problem> {
     let is_mangled = |value: &Value| matches!(value, Value::Text(text) if text.contains(|c| c < ' '));
     for (key, value) in &block.0 {
         let path = match (key.rsplit('_').next(), value) {
@@ -44,7 +41,7 @@ fn paths(block: &Settings) -> Result<(), StartError> {
             let text = format!(
                 r"{key}: a control character in a path is not supported on Windows; write a backslash as \\ or /"
             );
-            return Err(StartError::Setting(located(text, block.origin(key))));
+            return Err(Problem::certain(located(text, block.origin(key))));
         }
         // Skip metadata, whose keys are user-defined.
         if !key.ends_with("meta") {
@@ -56,7 +53,7 @@ fn paths(block: &Settings) -> Result<(), StartError> {
 
 /// Rejects settings that `os` does not support in a configuration block, including its nested services and upstreams. `os_service` is
 /// checked later, at registration.
-fn definitions(block: &Settings, os: Os) -> Result<(), StartError> {
+fn definitions(block: &Settings, os: Os) -> Result<(), Problem> {
     for (key, only, feature) in [
         ("proxy.mode", Some("transparent"), Feature::TransparentProxy),
         ("proxy.local_service_socket_path", None, Feature::UnixSockets),
@@ -66,7 +63,7 @@ fn definitions(block: &Settings, os: Os) -> Result<(), StartError> {
         {
             feature
                 .require_on(os)
-                .map_err(|e| StartError::Setting(located(format!("{key}: {e}"), block.origin(key))))?;
+                .map_err(|e| Problem::certain(located(format!("{key}: {e}"), block.origin(key))))?;
         }
     }
     let inner = ["services", "connect.sidecar_service", "proxy.upstreams"];
@@ -113,7 +110,11 @@ mod tests {
             (&proxy("upstreams { destination_name = 'b' local_bind_socket_path = 'a' }"), &[Windows]),
         ] {
             for os in [Linux, MacOs, Windows] {
-                let error = check(&build(line), os).err().map(|e| e.to_string());
+                let config = build(line);
+                let error = check(&config, os)
+                    .and_then(|()| super::super::syslog(&config, os))
+                    .err()
+                    .map(|e| e.to_string());
                 assert_eq!(error.is_some(), lacking.contains(&os), "{line} on {os}");
                 assert!(
                     error

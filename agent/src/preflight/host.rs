@@ -90,7 +90,9 @@ fn creatable_in_place(config: &RuntimeConfig, file: &Path) -> io::Result<()> {
 
 fn stored_identity(config: &RuntimeConfig) -> Vec<String> {
     let Some(dir) = &config.data_dir else { return Vec::new() };
-    let owner = DataDir::inspect(dir, &config.node.id, config.server);
+    // An invalid `node_id` is a problem of the settings, not of the host.
+    let id = if config::node_id::configured(&config.node.id).is_ok() { config.node.id.as_str() } else { "" };
+    let owner = DataDir::inspect(dir, id, config.server);
     let mut problems = Vec::from_iter(owner.err().map(|e| e.to_string()));
     for path in ["serf/local.keyring", "serf/remote.keyring"].map(|file| dir.join(file)) {
         if !config.gossip.disable_keyring_file

@@ -1,7 +1,10 @@
 //! Lists the agent's listen addresses, and detects those that cannot be bound on any host.
 
 use crate::listeners::socket_mode;
-use config::settings::{ListenAddr, NetSettings};
+use config::{
+    settings::{ListenAddr, NetSettings},
+    startup::Problem,
+};
 
 /// Lists every listen address, paired with its key in the `ports` configuration block.
 pub(super) fn all(net: &NetSettings, is_server: bool) -> Vec<(&'static str, ListenAddr)> {
@@ -20,21 +23,27 @@ pub(super) fn all(net: &NetSettings, is_server: bool) -> Vec<(&'static str, List
     all
 }
 
-pub(super) fn check(net: &NetSettings, is_server: bool) -> Result<(), String> {
+pub(super) fn check(net: &NetSettings, is_server: bool) -> Result<(), Problem> {
     let all = all(net, is_server);
+    let flag = |key: &str| format!("-{}-port", key.replace('_', "-"));
     for (index, (key, address)) in all.iter().enumerate() {
         if let Some((other_key, other)) = all[..index].iter().find(|(_, other)| overlap(address, other)) {
-            return Err(format!(
+            let text = format!(
                 "Address already in use: the {key} listener on {address} overlaps the {other_key} listener on {other}; change ports.{key} or one of the addresses"
+            );
+            return Err(Problem::unless(
+                format!("a flag such as {} or {}", flag(key), flag(other_key)),
+                text,
             ));
         }
         if let ListenAddr::Unix(path) = address {
+            let unusable = |text: String| Problem::unless(format!("the flag {}=-1", flag(key)), text);
             platform::socket::SockAddr::unix(path).map_err(|e| {
-                format!(
+                unusable(format!(
                     "addresses.{key}: {address}: {e}; a socket's path may have 107 bytes, or 103 on macOS"
-                )
+                ))
             })?;
-            socket_mode(&net.unix_sockets).map_err(|e| e.to_string())?;
+            socket_mode(&net.unix_sockets).map_err(|e| unusable(e.to_string()))?;
         }
     }
     Ok(())

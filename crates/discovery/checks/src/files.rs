@@ -31,96 +31,131 @@ pub struct FileDefinitions {
     pub token: SecretToken,
 }
 
+/// Why the services and checks could not be loaded.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+pub struct LoadError {
+    /// The position of the refused definition, counting services first. `None` if the data directory is at fault.
+    pub position: Option<usize>,
+    /// The reason.
+    pub cause: LocalError,
+}
+
+impl From<LocalError> for LoadError {
+    fn from(cause: LocalError) -> Self {
+        Self { position: None, cause }
+    }
+}
+
 impl FileDefinitions {
     /// Registers the definitions in an empty registry, without running a check or touching the disk.
     ///
     /// # Errors
-    /// The first definition that would stop an agent with this configuration from starting.
-    pub fn validate(mut self, config: &LocalConfig) -> Result<(), LocalError> {
-        let mut registry = Registry::new(config.settings());
-        registry
-            .assign_sidecar_ports(&mut self.services, &PersistedPorts::default(), &[])
-            .map_err(|(name, e)| failed("service", format_args!("{name:?}"), &e))?;
-        replace(&mut registry, &self, 0).map(drop)
+    /// The first definition that would stop an agent with this configuration and an empty data directory from starting.
+    pub fn validate(self, config: &LocalConfig) -> Result<(), LoadError> {
+        self.replace(&mut Registry::new(config.settings()), Saved::default(), 0).map(drop)
+    }
+
+    fn refused(&self, position: usize, e: &LocalError) -> LoadError {
+        let what = match self.services.get(position) {
+            Some(service) => format!("service {:?}", service.name),
+            None => format!("check '{}'", self.checks[position - self.services.len()].name),
+        };
+        let cause = LocalError::Internal(Str::from(format!("Failed to register {what}: {e}")));
+        LoadError { position: Some(position), cause }
+    }
+
+    /// Replaces the file-defined registrations of `next`. The saved services are restored after those of the files, which override them,
+    /// and before the files' checks, which may belong to them.
+    fn replace(
+        mut self,
+        next: &mut Registry,
+        saved: Saved,
+        now_ms: u64,
+    ) -> Result<(Change, Restored), LoadError> {
+        let port = |p: &PersistedService| (Key::new(&p.service.tenancy, &p.service.id), p.service.port);
+        let restoring: Vec<_> = saved.services.iter().map(|(_, p)| port(p)).collect();
+        next.assign_sidecar_ports(&mut self.services, &saved.ports, &restoring)
+            .map_err(|(position, e)| self.refused(position, &e))?;
+        let mut all = Change::default();
+        for (position, d) in self.services.iter().enumerate() {
+            let change = next.register_service(d, Source::File, false, &self.token, now_ms);
+            all.merge(change.map_err(|e| self.refused(position, &e))?);
+        }
+        let services: BTreeSet<Key> = all.services.iter().cloned().collect();
+        let restored = saved.services.into_iter().map(|(path, p)| (path, next.restore_service(p))).collect();
+        for (position, c) in (self.services.len()..).zip(&self.checks) {
+            // A service that has left the files is still registered here. Accepting its check would stop the next start instead.
+            let service = Key::new(&c.tenancy, &c.service_id);
+            if next.service(&service).is_some_and(|s| s.source == Source::File)
+                && !services.contains(&service)
+            {
+                return Err(self.refused(position, &LocalError::missing_service(&c.service_id)));
+            }
+            let change = next.register_check(c, Source::File, &self.token, now_ms);
+            all.merge(change.map_err(|e| self.refused(position, &e))?);
+        }
+        let checks: BTreeSet<Key> = all.checks.iter().cloned().collect();
+        all.merge(next.retire_files(&services, &checks));
+        Ok((all, restored))
     }
 }
 
-fn failed(what: &str, quoted: impl std::fmt::Display, e: &LocalError) -> LocalError {
-    LocalError::Internal(Str::from(format!("Failed to register {what} {quoted}: {e}")))
+/// The parts of the data directory that the files' definitions depend on. A reload needs none, because the registry has them.
+#[derive(Default)]
+struct Saved {
+    ports: PersistedPorts,
+    services: Vec<(PathBuf, PersistedService)>,
 }
+
+/// The outcome of restoring each saved service, with its file.
+type Restored = Vec<(PathBuf, Result<Option<Change>, LocalError>)>;
 
 /// Atomically replaces the file-defined registrations with `files`, keeping those made through the API. Retained checks keep their
 /// state.
-pub(crate) async fn reload(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LocalError> {
-    load(inner, files, &PersistedPorts::default(), &[]).await
+pub(crate) async fn reload(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LoadError> {
+    load(inner, files, Saved::default()).await
 }
 
-/// Loads the file-defined registrations, then the persisted API registrations.
-pub(crate) async fn start(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LocalError> {
+/// Loads the file-defined registrations and the persisted API registrations.
+pub(crate) async fn start(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LoadError> {
     let Some(persistence) = &inner.persistence else { return reload(inner, files).await };
     let store = &persistence.store;
-    let services = store.services().await.map_err(unreadable)?;
-    let port = |p: &PersistedService| (Key::new(&p.service.tenancy, &p.service.id), p.service.port);
-    let restoring: Vec<_> = services.into_iter().map(|(_, p)| port(&p)).collect();
-    load(inner, files, &store.ports().await.map_err(unreadable)?, &restoring).await?;
-    restore(inner, persistence).await?;
-    restore_reports(inner, persistence).await
+    let mut saved = Saved { ports: store.ports().await.map_err(unreadable)?, services: Vec::new() };
+    for (path, mut p) in store.services().await.map_err(unreadable)? {
+        if let Some(path) = move_to_partition(inner, path, &mut p.service.tenancy, &p.service.id).await {
+            saved.services.push((path, p));
+        }
+    }
+    load(inner, files, saved).await?;
+    restore_checks(inner, persistence).await?;
+    Ok(restore_reports(inner, persistence).await?)
 }
 
 fn unreadable(e: std::io::Error) -> LocalError {
     LocalError::Internal(Str::from(format!("failed to read persisted registrations: {e}")))
 }
 
-async fn load(
-    inner: &Arc<Inner>,
-    mut files: FileDefinitions,
-    saved: &PersistedPorts,
-    restoring: &[(Key, i64)],
-) -> Result<(), LocalError> {
+async fn load(inner: &Arc<Inner>, files: FileDefinitions, saved: Saved) -> Result<(), LoadError> {
+    let mut restored = Restored::new();
     let change = inner.register(|registry, now| {
-        registry
-            .assign_sidecar_ports(&mut files.services, saved, restoring)
-            .map_err(|(name, e)| failed("service", format_args!("{name:?}"), &e))?;
         let mut next = registry.clone();
-        let change = replace(&mut next, &files, now)?;
+        let change;
+        (change, restored) = files.replace(&mut next, saved, now)?;
         *registry = next;
-        Ok(change)
+        Ok::<_, LoadError>(change)
     })?;
+    for (path, result) in restored {
+        finish_restore(inner, &path, result).await;
+    }
     inner.persist_ports().await;
     // A file definition overrides an API registration with the same ID, so remove the persisted copy.
     inner.persist(&change).await;
     Ok(())
 }
 
-fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<Change, LocalError> {
-    let mut all = Change::default();
-    for d in &files.services {
-        let change = next
-            .register_service(d, Source::File, false, &files.token, now_ms)
-            .map_err(|e| failed("service", format_args!("{:?}", d.name), &e))?;
-        all.merge(change);
-    }
-    for c in &files.checks {
-        let change = next
-            .register_check(c, Source::File, &files.token, now_ms)
-            .map_err(|e| failed("check", format_args!("'{}'", c.name), &e))?;
-        all.merge(change);
-    }
-    let services: BTreeSet<Key> = all.services.iter().cloned().collect();
-    let checks: BTreeSet<Key> = all.checks.iter().cloned().collect();
-    all.merge(next.retire_files(&services, &checks));
-    Ok(all)
-}
-
-async fn restore(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
+async fn restore_checks(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
     let store = &persistence.store;
-    for (path, mut p) in store.services().await.map_err(unreadable)? {
-        let Some(path) = move_to_partition(inner, path, &mut p.service.tenancy, &p.service.id).await else {
-            continue;
-        };
-        let result = inner.change(|r| r.restore_service(p));
-        finish_restore(inner, &path, result).await;
-    }
     for (path, mut p) in store.checks().await.map_err(unreadable)? {
         let Some(path) = move_to_partition(inner, path, &mut p.check.tenancy, &p.check.check_id).await else {
             continue;

@@ -119,10 +119,10 @@ impl Inner {
     }
 
     /// Updates the registry and the check runners atomically.
-    pub(crate) fn register(
+    pub(crate) fn register<E>(
         self: &Arc<Self>,
-        f: impl FnOnce(&mut Registry, u64) -> Result<Change, LocalError>,
-    ) -> Result<Change, LocalError> {
+        f: impl FnOnce(&mut Registry, u64) -> Result<Change, E>,
+    ) -> Result<Change, E> {
         let now = self.now_ms();
         let mut registry = self.registry.lock();
         let change = f(&mut registry, now)?;

@@ -22,7 +22,7 @@ mod views;
 pub use config::{
     CHECK_OUTPUT_MAX_SIZE_DEFAULT, CHECK_UPDATE_INTERVAL_DEFAULT, LocalConfig, SIDECAR_PORTS_DEFAULT,
 };
-pub use files::FileDefinitions;
+pub use files::{FileDefinitions, LoadError};
 pub use inner::Ports;
 pub use local::{AggregatedHealth, Key, LocalError, NodeIdentity, ScriptPermission, Source};
 pub use outbound::Environment;

@@ -1,6 +1,6 @@
 //! The handle.
 
-use crate::{FileDefinitions, LocalConfig, Ports, files, inner::Inner, store::Store, sync};
+use crate::{FileDefinitions, LoadError, LocalConfig, Ports, files, inner::Inner, store::Store, sync};
 use local::{
     AggregatedHealth, Change, Key, LocalError, PersistedCheckState, ProbeKind, Registry, Source,
     content_hash, truncate_ttl_output,
@@ -26,11 +26,7 @@ impl LocalState {
     /// # Errors
     /// A definition is refused (text: `Failed to register service "x": …`, `Failed to register check 'x': …`), or the data
     /// directory cannot be used.
-    pub async fn start(
-        config: LocalConfig,
-        files: FileDefinitions,
-        ports: Ports,
-    ) -> Result<Self, LocalError> {
+    pub async fn start(config: LocalConfig, files: FileDefinitions, ports: Ports) -> Result<Self, LoadError> {
         let store = match &config.data_dir {
             Some(dir) => Some(Store::open(dir.clone()).await.map_err(|e| {
                 LocalError::Internal(Str::from(format!("failed to open the data directory: {e}")))
@@ -259,7 +255,7 @@ impl LocalState {
     ///
     /// # Errors
     /// A definition is refused, with the text of [`Self::start`]; everything stays as it was.
-    pub async fn reload(&self, files: FileDefinitions) -> Result<(), LocalError> {
+    pub async fn reload(&self, files: FileDefinitions) -> Result<(), LoadError> {
         self.pause();
         let loaded = files::reload(&self.inner, files).await;
         self.resume();

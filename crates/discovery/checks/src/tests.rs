@@ -1,4 +1,5 @@
 mod disks;
+mod files;
 mod handle;
 mod probes;
 mod servers;

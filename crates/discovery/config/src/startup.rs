@@ -1,6 +1,7 @@
 //! Configuration checks that are fatal at startup. A reload tolerates some of the same violations.
 
 use crate::{gossip_key, hint, node_id, origin::located, settings::RuntimeConfig, watch};
+use std::fmt::Display;
 
 const LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERR", "ERROR"];
 
@@ -27,23 +28,58 @@ pub fn log_level(c: &RuntimeConfig) -> Result<(), InvalidLogLevel> {
     Err(InvalidLogLevel(located(text, c.written.origin("log_level"))))
 }
 
-/// Runs the startup checks that need no I/O, in startup order.
+/// A reason why an agent does not start with a configuration.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Problem {
+    /// The message with which the agent exits.
+    pub message: String,
+    /// What lets the agent start with the same files: a flag, an additional setting or stored state. `None` if the files must change.
+    pub remedy: Option<String>,
+}
+
+impl Problem {
+    /// A problem that only a change of the files solves.
+    pub fn certain(message: impl Display) -> Self {
+        Self { message: message.to_string(), remedy: None }
+    }
+
+    /// A problem that an agent with `remedy` does not have.
+    pub fn unless(remedy: impl Into<String>, message: impl Display) -> Self {
+        Self { message: message.to_string(), remedy: Some(remedy.into()) }
+    }
+}
+
+/// Runs the startup checks that need no I/O.
 ///
 /// # Errors
-/// A message for the operator.
-pub fn check(c: &RuntimeConfig) -> Result<(), String> {
+/// The first of the [`problems`].
+pub fn check(c: &RuntimeConfig) -> Result<(), Problem> {
+    problems(c).into_iter().next().map_or(Ok(()), Err)
+}
+
+/// Returns the problems that can be found without I/O, in startup order.
+pub fn problems(c: &RuntimeConfig) -> Vec<Problem> {
     let at = |path: &str, text: String| located(text, c.written.origin(path));
-    log_level(c).map_err(|e| e.to_string())?;
-    node_id::configured(&c.node.id)
-        .map_err(|e| at("node_id", format!("{e}; write a UUID, or omit node_id")))?;
-    gossip_key::key(c.gossip.encrypt.expose()).map_err(|e| at("encrypt", e.to_string()))?;
+    let mut problems = Vec::new();
+    if let Err(e) = log_level(c) {
+        problems.push(Problem::unless("the flag -log-level", e));
+    }
+    if let Err(e) = node_id::configured(&c.node.id) {
+        let text = at("node_id", format!("{e}; write a UUID, or omit node_id"));
+        problems.push(Problem::unless("the flag -node-id", text));
+    }
+    if let Err(e) = gossip_key::key(c.gossip.encrypt.expose()) {
+        problems.push(Problem::unless("the flag -encrypt", at("encrypt", e.to_string())));
+    }
     let kind = if c.server { "server" } else { "client" };
     let failed = |what: String| format!("Failed to start Consul {kind}: {what}");
     let protocol = c.rpc.protocol;
     // A protocol version of zero or less selects the default, so only positive values are checked.
     if protocol > 0 && !(2..=3).contains(&protocol) {
         let side = if protocol < 2 { "low" } else { "high" };
-        return Err(failed(format!("Protocol version '{protocol}' too {side}. Must be in range: [2, 3]")));
+        let text = failed(format!("Protocol version '{protocol}' too {side}. Must be in range: [2, 3]"));
+        problems.push(Problem::unless("the flag -protocol", text));
     }
     for (which, policy, valid) in [
         ("default", &c.acl.default_policy, &["allow", "deny"][..]),
@@ -51,12 +87,15 @@ pub fn check(c: &RuntimeConfig) -> Result<(), String> {
     ] {
         if !valid.contains(&policy.as_str()) {
             let text = format!("Unsupported {which} ACL policy: {policy}; {}", hint::one_of(policy, valid));
-            return Err(at(&format!("acl.{which}_policy"), failed(text)));
+            problems.push(Problem::certain(at(&format!("acl.{which}_policy"), failed(text))));
         }
     }
-    watch::parse_all(&c.watches).map_err(|e| at("watches", e.to_string()))?;
-    if !c.watches.is_empty() && c.net.http.is_empty() && c.net.https.is_empty() {
-        return Err("watch plans require an HTTP or HTTPS endpoint".to_owned());
+    if let Err(e) = watch::parse_all(&c.watches) {
+        problems.push(Problem::certain(at("watches", e.to_string())));
     }
-    Ok(())
+    if !c.watches.is_empty() && c.net.http.is_empty() && c.net.https.is_empty() {
+        let remedy = "a listener from -http-port, -https-port or -client";
+        problems.push(Problem::unless(remedy, "watch plans require an HTTP or HTTPS endpoint"));
+    }
+    problems
 }

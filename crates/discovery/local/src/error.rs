@@ -23,6 +23,10 @@ impl LocalError {
             "Unknown service ID {id:?}. Ensure that the service ID is passed, not the service name."
         )))
     }
+    /// A check's `service_id` that names no service.
+    pub fn missing_service(id: &str) -> Self {
+        Self::NotFound(Str::from(format!("ServiceID {id:?} does not exist")))
+    }
     /// An unknown check id.
     pub fn unknown_check(id: &str) -> Self {
         Self::NotFound(Str::from(format!(

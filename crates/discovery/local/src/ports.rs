@@ -60,13 +60,13 @@ impl Registry {
     /// registrations.
     ///
     /// # Errors
-    /// No port is left. Returns the service's name and the error.
+    /// No port is left. Returns the service's position and the error.
     pub fn assign_sidecar_ports(
         &self,
         services: &mut [ServiceDefinition],
         saved: &PersistedPorts,
         restoring: &[(Key, i64)],
-    ) -> Result<(), (Str, LocalError)> {
+    ) -> Result<(), (usize, LocalError)> {
         let mut previous: BTreeMap<Key, i64> = saved.ports.iter().chain(restoring).cloned().collect();
         let mut of_api: BTreeMap<Key, i64> = restoring.iter().cloned().collect();
         for (key, service) in &self.services {
@@ -76,7 +76,7 @@ impl Registry {
             }
         }
         let (mut taken, mut automatic) = (BTreeSet::new(), Vec::new());
-        for service in services {
+        for (position, service) in services.iter_mut().enumerate() {
             of_api.remove(&key_of(service, ""));
             taken.extend(upstream_ports(service).chain([service.port]));
             let key = key_of(service, SIDECAR_SUFFIX);
@@ -84,7 +84,7 @@ impl Registry {
             of_api.remove(&key);
             taken.extend(upstream_ports(sidecar).chain([sidecar.port]));
             if sidecar.port == 0 && sidecar.socket_path.is_empty() {
-                automatic.push((key, &service.name, &mut sidecar.port));
+                automatic.push((key, position, &mut sidecar.port));
             }
         }
         taken.extend(of_api.into_values());
@@ -95,9 +95,9 @@ impl Registry {
                 assigned.insert(key.clone(), port);
             }
         }
-        for (key, name, port) in automatic {
+        for (key, position, port) in automatic {
             let found = assigned.get(&key).copied().or_else(|| free.pop_first());
-            *port = found.ok_or_else(|| (name.clone(), self.no_port()))?;
+            *port = found.ok_or_else(|| (position, self.no_port()))?;
             assigned.insert(key, *port);
         }
         Ok(())

@@ -340,16 +340,7 @@ impl Registry {
             None
         } else {
             let found = self.services.get(&Key::new(&c.tenancy, &c.service_id));
-            Some(Arc::clone(
-                &found
-                    .ok_or_else(|| {
-                        LocalError::NotFound(Str::from(format!(
-                            "ServiceID {:?} does not exist",
-                            c.service_id
-                        )))
-                    })?
-                    .row,
-            ))
+            Some(Arc::clone(&found.ok_or_else(|| LocalError::missing_service(&c.service_id))?.row))
         };
         self.allowed(c, source)?;
         self.full(0, 1)?;

@@ -100,8 +100,8 @@ pub fn check_provider(
     match provider {
         // Report unusable settings as warnings, not errors, because a datacenter whose CA is already initialized ignores them.
         "" | "consul" => {
-            let usable = default_config("", Some(&given)).map(|(_, settings)| can_make(settings.key));
-            let why = usable.ok().and_then(Result::err);
+            let usable = default_config("", Some(&given)).and_then(|(_, settings)| can_make(settings.key));
+            let why = usable.err();
             Ok(why.iter().map(|why| format!("no CA can be created from connect.ca_config: {why}")).collect())
         }
         other => Provider::given(other, &given, None, primary).map(|checked| checked.warnings),

@@ -8,11 +8,8 @@ pub trait Local {
     /// Runs the agent with the arguments after `agent`, and returns its exit code.
     fn agent(&self, args: Vec<String>) -> i32;
 
-    /// Runs the agent's startup checks, except for checks that need a port or a server.
-    ///
-    /// # Errors
-    /// The message with which the agent would exit.
-    fn check_startup(&self, config: &config::RuntimeConfig) -> Result<(), String>;
+    /// Returns what the agent's startup checks find, in startup order. Checks that need a port or a server are left out.
+    fn startup_problems(&self, config: &config::RuntimeConfig) -> Vec<config::startup::Problem>;
 
     /// Returns warnings about requirements of the agent that this host may not meet.
     fn host_problems(&self, _config: &config::RuntimeConfig) -> Vec<String> {

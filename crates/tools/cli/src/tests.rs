@@ -31,8 +31,8 @@ impl crate::Local for Nothing {
     fn agent(&self, args: Vec<String>) -> i32 {
         if args == ["-dev"] { 42 } else { 43 }
     }
-    fn check_startup(&self, config: &config::RuntimeConfig) -> Result<(), String> {
-        config::startup::check(config)
+    fn startup_problems(&self, config: &config::RuntimeConfig) -> Vec<config::startup::Problem> {
+        config::startup::problems(config)
     }
     fn state_losses(&self, _state: &mut dyn Read) -> Result<Vec<crate::Loss>, String> {
         Ok(Vec::new())

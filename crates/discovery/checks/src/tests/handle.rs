@@ -23,7 +23,7 @@ pub(crate) async fn put(a: &Agent, d: ServiceDefinition) {
     a.state.register_service(d, Source::Api, false, SecretToken::default()).await.unwrap();
 }
 
-async fn put_check(a: &Agent, c: CheckDefinition) {
+pub(crate) async fn put_check(a: &Agent, c: CheckDefinition) {
     a.state.register_check(c, Source::Api, SecretToken::default()).await.unwrap();
 }
 

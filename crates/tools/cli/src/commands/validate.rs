@@ -9,10 +9,10 @@ pub(super) static COMMAND: Command = Command {
     path: "validate",
     synopsis: "Validate config files or directories",
     usage: "[options] FILE_OR_DIRECTORY...",
-    about: "Loads the configuration as the agent would, and fails if the agent would not\n\
-            start with it. What depends on the host, such as a missing certificate, gives\n\
-            a warning. The configuration must be complete: use -hcl for settings that the\n\
-            agent gets from flags.",
+    about: "Loads the configuration as the agent would, and fails if it is invalid or\n\
+            incomplete. What the agent's flags, host or stored state could make right,\n\
+            such as a script check or a missing certificate, gives a warning. Use -hcl\n\
+            for settings that the agent gets from flags.",
     flags: &[
         Flag::new(
             "config-format",
@@ -45,33 +45,32 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let sources = load::sources(agent).map_err(|e| failed(e.to_string()))?;
     let machine = load::env(session.env.get("CONSUL_INTRO_TOKEN").map(str::to_owned));
     let built = config::build(&sources, &machine).map_err(|e| failed(e.to_string()))?;
-    // A provider that only Consul has must stop a rollout. Other mistakes are warnings, because Consul accepts them too.
-    let problems = config::auto_join::problems(&built.config);
-    if problems.iter().any(|problem| problem.unsupported) {
-        let messages: Vec<_> = problems.into_iter().map(|problem| problem.message).collect();
-        return Err(failed(messages.join("\n")));
-    }
-    let skipped = problems
-        .iter()
-        .map(|problem| format!("Warning: an agent would skip an entry of {}", problem.message));
     if built.config.auto_config.authorization_enabled {
         session.local.check_auto_config(&built.config.auto_config).map_err(failed)?;
     }
-    let (node, connect) = (&built.config.node, &built.config.connect);
-    let mut ca_warnings = Vec::new();
-    if built.config.server && connect.enabled {
-        let primary = node.datacenter == node.primary_datacenter;
-        ca_warnings = connect_ca::check_provider(&connect.ca_provider, &connect.ca_config, primary)
-            .map_err(|e| failed(format!("connect.ca_config: {e}")))?;
+    let (mut errors, mut conditions) = (Vec::new(), Vec::new());
+    for config::startup::Problem { message, remedy } in session.local.startup_problems(&built.config) {
+        match remedy {
+            Some(remedy) => {
+                conditions.push(format!("Warning: the agent starts only with {remedy}: {message}"));
+            }
+            None => errors.push(message),
+        }
     }
-    session.local.check_startup(&built.config).map_err(failed)?;
+    if !errors.is_empty() {
+        return Err(failed(errors.join("\n")));
+    }
+    let skipped = config::auto_join::problems(&built.config)
+        .into_iter()
+        .map(|problem| format!("Warning: an agent would skip an entry of {}", problem.message));
     if !session.flags.bool("quiet") {
         for warning in built
             .warnings
             .into_iter()
-            .chain(ca_warnings)
+            .chain(ca_warnings(&built.config))
             .chain(bootstrap_warnings(&built.config.config_entries))
             .chain(skipped)
+            .chain(conditions)
         {
             session.io.warn(warning);
         }
@@ -81,6 +80,20 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         session.io.say("Configuration is valid!");
     }
     Ok(())
+}
+
+/// Mistakes in the CA's settings. None is an error, because a datacenter that has a CA ignores these settings.
+fn ca_warnings(config: &config::RuntimeConfig) -> Vec<String> {
+    let (node, connect) = (&config.node, &config.connect);
+    if !config.server || !connect.enabled {
+        return Vec::new();
+    }
+    let primary = node.datacenter == node.primary_datacenter;
+    connect_ca::check_provider(&connect.ca_provider, &connect.ca_config, primary).unwrap_or_else(|e| {
+        vec![format!(
+            "Warning: the mesh works only if the datacenter already has a CA: connect.ca_config: {e}"
+        )]
+    })
 }
 
 /// Slips in `config_entries.bootstrap`, and entries that the servers refuse unless others are already stored.

@@ -136,7 +136,9 @@ mod tests {
             format: text::Format::Hcl,
         };
         let sources = Sources { files: texts.iter().enumerate().map(file).collect(), ..Sources::default() };
-        let machine = Machine { env: &config::load::env(None), startup: &config::startup::check };
+        let startup =
+            |config: &RuntimeConfig| config::startup::check(config).map_err(|problem| problem.message);
+        let machine = Machine { env: &config::load::env(None), startup: &startup };
         let findings = files(sources, &machine).into_iter();
         findings.map(|f| (f.severity, f.file.unwrap_or_default(), f.line, f.subject)).collect()
     }
