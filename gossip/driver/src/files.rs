@@ -2,9 +2,14 @@
 
 use disk::{Transaction, Waiter};
 use gossip::Keyring;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
-use std::{fs, io, net::SocketAddr, path::Path};
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 use types::Str;
 
 const FORMAT: u32 = 1;
@@ -98,10 +103,15 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Replaces a file atomically.
 fn replace(path: &Path, content: Vec<u8>, mode: u32, waiter: &Waiter) -> io::Result<()> {
-    // Serialize writers, because they would share one temporary file.
-    static WRITER: Mutex<()> = Mutex::new(());
-    let _writer = WRITER.lock();
-    Transaction::new(mode).set(path, Some(content)).commit(waiter)
+    // The writers of one file take turns, because they share its temporary file: a pool may start while its predecessor still writes.
+    // Other files do not wait, since the wait would count as a hung disk.
+    static BUSY: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    static RELEASED: Condvar = Condvar::new();
+    RELEASED.wait_while(&mut BUSY.lock(), |busy| !busy.insert(path.to_owned()));
+    let written = Transaction::new(mode).set(path, Some(content)).commit(waiter);
+    BUSY.lock().remove(path);
+    RELEASED.notify_all();
+    written
 }
 
 #[cfg(test)]
@@ -124,6 +134,21 @@ mod tests {
             fs::write(&path, bad).unwrap();
             assert_eq!(Snapshot::load(&path), Snapshot::default());
         }
+    }
+
+    #[test]
+    fn a_hung_file_delays_no_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let (hung, other) = (dir.path().join("remote.snapshot"), dir.path().join("local.snapshot"));
+        assert!(std::process::Command::new("mkfifo").arg(&hung).status().unwrap().success());
+        let (saved, result) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            scope.spawn(|| Snapshot::default().save(&hung));
+            // This returns once the writer reads the old content, which lasts until the pipe is closed.
+            let _pipe = fs::File::options().write(true).open(&hung).unwrap();
+            scope.spawn(|| saved.send(Snapshot::default().save(&other)));
+            result.recv_timeout(std::time::Duration::from_secs(120)).unwrap().unwrap();
+        });
     }
 
     #[test]

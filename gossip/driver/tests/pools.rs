@@ -215,7 +215,8 @@ async fn keys_rotate_while_the_pool_runs() {
     let bad = a.handle.keyring(KeyringOp::Install("bad".to_owned()), false).await.unwrap_err();
     assert_eq!(bad.to_string(), "illegal base64 data at input byte 0");
     for step in [KeyringOp::Install(new.clone()), KeyringOp::Use(new.clone())] {
-        assert_eq!(op(step).await.failure(), None);
+        let response = op(step).await;
+        assert_eq!(response.failure(), None, "{response:?}");
     }
     assert_eq!(
         op(KeyringOp::Remove(new.clone())).await.messages["c"],

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use std::{
+    cell::RefCell,
     io,
     pin::pin,
     sync::{Arc, OnceLock},
@@ -12,8 +13,23 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// How long a job may run before its caller and all queued callers time out.
+/// How long a job may run without progress before its caller and all queued callers time out.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// When the running job began or last made progress.
+type BusySince = Arc<Mutex<Option<Instant>>>;
+
+thread_local! {
+    /// The progress of the job that runs on this thread.
+    static RUNNING: RefCell<Option<BusySince>> = const { RefCell::new(None) };
+}
+
+/// Restarts the timeout of the job on this thread, if there is one, because the disk has completed an operation.
+pub(crate) fn report_progress() {
+    if let Some(busy_since) = RUNNING.with_borrow(Clone::clone) {
+        *busy_since.lock() = Some(Instant::now());
+    }
+}
 
 fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("the disk has not responded for {TIMEOUT:?}"))
@@ -23,15 +39,14 @@ fn timed_out() -> io::Error {
 #[derive(Clone, Default, Debug)]
 pub struct Queue {
     lock: Arc<tokio::sync::Mutex<()>>,
-    /// When the running job began.
-    busy_since: Arc<Mutex<Option<Instant>>>,
+    busy_since: BusySince,
 }
 
 /// A guard for exclusive access to a queue's files. Access lasts until the guard is dropped and any job that it started has ended.
 #[derive(Debug)]
 pub struct Turn {
     guard: Arc<OwnedMutexGuard<()>>,
-    busy_since: Arc<Mutex<Option<Instant>>>,
+    busy_since: BusySince,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,23 +86,29 @@ impl Drop for AbandonOnDrop {
     }
 }
 
+/// Awaits `future` for as long as the running job makes progress.
+async fn while_progressing<T>(busy_since: &BusySince, future: impl Future<Output = T>) -> Option<T> {
+    let mut future = pin!(future);
+    loop {
+        let now = Instant::now();
+        let deadline = busy_since.lock().unwrap_or(now) + TIMEOUT;
+        if deadline <= now {
+            return None;
+        }
+        if let Ok(output) = timeout_at(deadline, &mut future).await {
+            return Some(output);
+        }
+    }
+}
+
 impl Queue {
     /// Waits for exclusive access, as long as earlier jobs make progress.
     ///
     /// # Errors
-    /// An earlier job has run for [`TIMEOUT`].
+    /// An earlier job has made no progress for [`TIMEOUT`].
     pub async fn turn(&self) -> io::Result<Turn> {
-        let mut lock = pin!(self.lock.clone().lock_owned());
-        loop {
-            let now = Instant::now();
-            let deadline = self.busy_since.lock().unwrap_or(now) + TIMEOUT;
-            if deadline <= now {
-                return Err(timed_out());
-            }
-            if let Ok(guard) = timeout_at(deadline, &mut lock).await {
-                return Ok(Turn { guard: Arc::new(guard), busy_since: self.busy_since.clone() });
-            }
-        }
+        let guard = while_progressing(&self.busy_since, self.lock.clone().lock_owned()).await;
+        Ok(Turn { guard: Arc::new(guard.ok_or_else(timed_out)?), busy_since: self.busy_since.clone() })
     }
 
     /// Acquires exclusive access and runs one job.
@@ -106,24 +127,26 @@ impl Turn {
     /// Runs `job` on a thread. After a timeout the job keeps running, so this `Turn` must not be reused.
     ///
     /// # Errors
-    /// The job fails or exceeds [`TIMEOUT`].
+    /// The job fails, or makes no progress for [`TIMEOUT`].
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Waiter) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (caller, begun) = (AbandonOnDrop(Waiter::default()), Instant::now());
-        *self.busy_since.lock() = Some(begun);
+        let caller = AbandonOnDrop(Waiter::default());
+        *self.busy_since.lock() = Some(Instant::now());
         let (waiter, guard, busy_since) = (caller.0.clone(), self.guard.clone(), self.busy_since.clone());
         let mut running = tokio::task::spawn_blocking(move || {
+            RUNNING.set(Some(busy_since.clone()));
             let result = job(&waiter);
+            RUNNING.set(None);
             *busy_since.lock() = None;
             drop(guard);
             result
         });
-        let joined = match timeout_at(begun + TIMEOUT, &mut running).await {
-            Ok(joined) => joined,
-            Err(_elapsed) if caller.0.decide(Outcome::Abandoned) == Outcome::Delivered => running.await,
-            Err(_elapsed) => return Err(timed_out()),
+        let joined = match while_progressing(&self.busy_since, &mut running).await {
+            Some(joined) => joined,
+            None if caller.0.decide(Outcome::Abandoned) == Outcome::Delivered => running.await,
+            None => return Err(timed_out()),
         };
         joined.map_err(io::Error::other)?
     }
@@ -160,6 +183,30 @@ mod tests {
         release.send(()).unwrap();
         drop(queue.lock.lock().await);
         queue.run(|_| Ok(())).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_of_slow_operations_does_not_time_out() {
+        const OPERATIONS: usize = 3;
+        let (dir, queue) = (tempfile::tempdir().unwrap(), Queue::default());
+        let ((begin, mut begun), (release, released)) = (tokio::sync::mpsc::channel(1), mpsc::channel());
+        let path = dir.path().join("file");
+        let job = queue.run(move |waiter| {
+            for operation in 0..OPERATIONS {
+                begin.blocking_send(()).unwrap();
+                released.recv().unwrap();
+                crate::replace(&path, operation.to_string().as_bytes(), 0o600)?;
+            }
+            waiter.claim()
+        });
+        let disk = async {
+            while begun.recv().await.is_some() {
+                advance(TIMEOUT * 3 / 4).await;
+                release.send(()).unwrap();
+            }
+        };
+        let (slow, behind, ()) = tokio::join!(biased; job, queue.run(|_| Ok(())), disk);
+        slow.and(behind).unwrap();
     }
 
     #[tokio::test(start_paused = true)]

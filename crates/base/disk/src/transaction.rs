@@ -1,6 +1,6 @@
 //! All-or-nothing replacement and removal of files, using blocking I/O.
 
-use crate::Waiter;
+use crate::{Waiter, queue::report_progress};
 use platform::fs::Existing;
 use std::{
     fs,
@@ -61,12 +61,16 @@ impl Transaction {
         let mut installed = 0;
         let mut attempt = || {
             // Stage all files first, so that a full disk fails the commit before any file changes.
-            changes.iter().try_for_each(|(path, _, new)| self.stage(path, new))?;
+            for (path, _, new) in &changes {
+                self.stage(path, new)?;
+                report_progress();
+            }
             waiter.check()?;
             for (path, _, new) in &changes {
                 install(path, new)?;
                 installed += 1;
                 self.sync_directory(path)?;
+                report_progress();
             }
             waiter.claim()
         };
