@@ -169,13 +169,16 @@ fn queries_cross_datacenters() -> Result<()> {
 
 /// Retries until a request fails fast with an error that the datacenter is unreachable.
 fn refused_at_once(node: &Node, path: &str) -> Result<()> {
-    wait_for("a refusal without waiting", || {
+    let mut last = None;
+    let refused = wait_for("a refusal without waiting", || {
         let begun = now();
-        let answer = node.call("GET", path, "");
-        (answer.status == 500 && answer.body == GONE && begun.elapsed() < Duration::from_secs(1))
-            .then_some(())
-    })?;
-    Ok(())
+        let (answer, took) = last.insert((node.call("GET", path, ""), begun.elapsed()));
+        (answer.status == 500 && answer.body == GONE && *took < Duration::from_secs(1)).then_some(())
+    });
+    let members = || node.get("/v1/agent/members?wan=1");
+    refused
+        .map(drop)
+        .with_context(|| format!("{} last answered {last:?}, and lists {:?}", node.name, members()))
 }
 
 #[test]
