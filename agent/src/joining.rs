@@ -9,12 +9,13 @@ use crate::{
 };
 use auto_join::{Host, Targets};
 use config::{auto_join::redact, settings::NodeSettings};
+use federation::Dialer;
 use futures_util::future;
 use gossip_driver::{GossipHandle, JoinError, RetryJoin, RetryJoinError, Try};
 use membership::{GossipPools, bootstrap, members};
 use rpc::Pool;
 use runtime::Shutdown;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
 use types::{Str, member::MemberStatus};
 
@@ -72,10 +73,15 @@ pub(crate) async fn start(
     if let Some(dialer) = server.and_then(|server| server.dialer.clone())
         && node.datacenter != node.primary_datacenter
     {
-        tunnels::discover_gateways(base, dialer);
+        tunnels::discover_gateways(base, dialer.clone());
         // Join through a wildcard server name, which the mesh gateway routes to any server of the primary datacenter.
         let any = members::any_server(&node.primary_datacenter);
-        keep_joining(base, gossip, wan, &[Str::from(any)], Signals::default());
+        let signals = Signals::default();
+        if let Some(pool) = gossip.wan.clone() {
+            let catch_up = catch_up(dialer, pool, any.clone(), signals.joined.clone());
+            base.tasks.spawn_cancellable("WAN catch-up", catch_up);
+        }
+        keep_joining(base, gossip, wan, &[Str::from(any)], signals);
     }
     if !join.wan.is_empty() {
         match gossip.wan {
@@ -83,6 +89,21 @@ pub(crate) async fn start(
             None => tracing::error!(cluster = "WAN", "couldn't join: Must be a server to join WAN cluster"),
         }
     }
+}
+
+/// Once the server has `joined` the WAN pool, asks `primary` for the members of any datacenter that it knows only by its gateways.
+async fn catch_up(dialer: Arc<Dialer>, wan: GossipHandle, primary: String, joined: Shutdown) {
+    joined.wait().await;
+    let is_member =
+        |datacenter: &str| wan.members().iter().any(|m| m.tag("dc").eq_ignore_ascii_case(datacenter));
+    let exchange = || async {
+        if wan.local_member().status == MemberStatus::Alive
+            && let Err(error) = wan.rejoin(std::slice::from_ref(&primary)).await
+        {
+            tracing::debug!(%error, "failed to fetch the WAN members from the primary datacenter");
+        }
+    };
+    federation::catch_up(&dialer, is_member, exchange).await;
 }
 
 /// The gossip pool to join, with the retry interval and the retry limit.

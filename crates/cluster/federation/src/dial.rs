@@ -18,7 +18,10 @@ use std::{
     time::Duration,
 };
 use tls::{Lane, Refused, Tls, server_name};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 use types::Str;
 
 /// Timeout for each step with one gateway: name lookup, connect and handshake.
@@ -73,6 +76,8 @@ pub struct Dialer {
     net: Arc<dyn Net>,
     tls: Arc<Tls>,
     pub(crate) gateways: ArcSwap<Gateways>,
+    /// Signals each change of `gateways`.
+    pub(crate) changes: watch::Sender<()>,
     /// Routes for synthetic server addresses.
     pub routes: Arc<Routes>,
     records: Mutex<Records>,
@@ -130,6 +135,7 @@ impl Dialer {
             net,
             tls,
             gateways: ArcSwap::from_pointee(gateways),
+            changes: watch::Sender::new(()),
             routes: Arc::default(),
             records: Mutex::default(),
             rng: Mutex::new(seed.fork("federation gateways")),
@@ -143,6 +149,7 @@ impl Dialer {
         let after = self.gateways.load_full();
         if after != before {
             tracing::info!(gateways = %after, "mesh gateways changed");
+            self.changes.send_replace(());
         }
     }
 

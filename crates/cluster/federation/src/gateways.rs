@@ -159,6 +159,11 @@ impl Gateways {
     pub fn datacenters(&self) -> impl Iterator<Item = &Str> {
         self.remote.keys()
     }
+
+    /// Returns the other datacenters that have a usable gateway.
+    pub(crate) fn reachable_datacenters(&self) -> impl Iterator<Item = &Str> {
+        self.remote.iter().filter(|(_, gateways)| !gateways.is_empty()).map(|(datacenter, _)| datacenter)
+    }
 }
 
 impl fmt::Display for Gateways {
@@ -266,12 +271,12 @@ impl Records {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use rand::SeedableRng;
     use types::record::{HealthCheck, Map, Node, NodeService, ServiceAddress};
 
-    fn gateway(name: &str, lan: &str, wan: &str, healthy: bool) -> CheckServiceNode {
+    pub(crate) fn gateway(name: &str, lan: &str, wan: &str, healthy: bool) -> CheckServiceNode {
         let at = |text: &str| {
             let (address, port) = text.rsplit_once(':').unwrap();
             ServiceAddress { address: address.into(), port: port.parse().unwrap() }
@@ -291,7 +296,7 @@ mod tests {
         }
     }
 
-    fn state(dc: &str, gateways: Vec<CheckServiceNode>) -> Arc<FederationState> {
+    pub(crate) fn state(dc: &str, gateways: Vec<CheckServiceNode>) -> Arc<FederationState> {
         Arc::new(FederationState {
             datacenter: dc.into(),
             mesh_gateways: gateways,
