@@ -1,6 +1,6 @@
 //! Shared support for the controllers' model tests: seeds, and an API server whose watch lags, fails and restarts.
 //!
-//! `PRAETOR_SIM_SEEDS` sets the number of histories per test, and `PRAETOR_SIM_SEED` replays a single one.
+//! `PRAETOR_SIM_SEEDS` sets the number of histories per test, starting at `PRAETOR_SIM_FIRST_SEED`. `PRAETOR_SIM_SEED` replays a single one.
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -28,7 +28,8 @@ impl Random {
 /// Runs the randomised test `history` once per seed. Panics at the first seed that fails, with the command to replay it.
 pub(crate) fn run(history: fn(Random)) {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let all = 0..number("PRAETOR_SIM_SEEDS").unwrap_or(SEEDS);
+    let first = number("PRAETOR_SIM_FIRST_SEED").unwrap_or(0);
+    let all = first..first + number("PRAETOR_SIM_SEEDS").unwrap_or(SEEDS);
     for seed in number("PRAETOR_SIM_SEED").map_or(all, |seed| seed..seed + 1) {
         let outcome = std::panic::catch_unwind(|| history(Random(ChaCha8Rng::seed_from_u64(seed))));
         assert!(outcome.is_ok(), "replay with: PRAETOR_SIM_SEED={seed} cargo test -p k8s-core model");
