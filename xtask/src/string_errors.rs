@@ -14,7 +14,7 @@ use syn::{
 };
 
 /// The allowed number of public functions with a `String` error in the workspace. Never raise it.
-const FUNCTIONS_MAX: usize = 11;
+const FUNCTIONS_MAX: usize = 9;
 
 /// Checks the crates of the workspace.
 ///
