@@ -43,13 +43,13 @@ CHOSEN: dict[str, list[Json]] = {
         {"watches": [{"type": "key"}]},
         {"tls.defaults.tls_cipher_suites": "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA"},
         {"service.port": 80},
+        {"log_level": "verbose"},
         # A problem with a remedy hides no other.
-        {"log_level": "verbose", "acl.default_policy": "Deny"},
+        {"node_id": "a", "acl.default_policy": "Deny"},
         {"tls.defaults.verify_outgoing": True, "tls.grpc.tls_cipher_suites": "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA"},
         SERVICE | {"service.check.args": ["true"], "service.check.interval": "1h", "check.ttl": "1h"},
     ],
     "remedy": [
-        {"log_level": "verbose"},
         {"enable_syslog": True, "syslog_facility": "LOCAL9"},
         {"node_id": "a"},
         {"node_name": "n" * 253, "server": True},
@@ -112,6 +112,8 @@ FLAGS = (
 VARIATIONS = [[], ["-server=false"], ["-server=false", "-http-port=-1", "-dns-port=-1"]]
 # Consul starts with these, but no flag makes Praetor start, so `validate` must fail. The compatibility page lists them.
 UNSUPPORTED = re.compile(r"CBC suites|zone cannot be set without region")
+# A flag would override this, but `validate` fails on purpose, as its page says.
+STRICT = re.compile(r"Invalid log level")
 
 
 def prepare(praetor: Path, directory: Path) -> None:
@@ -275,7 +277,7 @@ def main() -> bool:
             file = file_of("file.json", settings)
             verdict, messages = validate(flags.praetor, template, file)
             counts["accepted by others"] += 1
-            if verdict == "invalid" and not UNSUPPORTED.search(messages):
+            if verdict == "invalid" and not UNSUPPORTED.search(messages) and not STRICT.search(messages):
                 report(file, verdict, messages, "Consul or 0.2.0 passes it, and can start with it")
     if flags.record:
         command.record(flags.recordings, "startup", accepted)

@@ -63,7 +63,8 @@ pub fn problems(c: &RuntimeConfig) -> Vec<Problem> {
     let at = |path: &str, text: String| located(text, c.written.origin(path));
     let mut problems = Vec::new();
     if let Err(e) = log_level(c) {
-        problems.push(Problem::unless("the flag -log-level", e));
+        // `-log-level` would override it, but deployments rely on `validate` to catch this typo before a restart.
+        problems.push(Problem::certain(e));
     }
     if let Err(e) = node_id::configured(&c.node.id) {
         let text = at("node_id", format!("{e}; write a UUID, or omit node_id"));
