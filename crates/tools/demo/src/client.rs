@@ -13,6 +13,8 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use types::SecretToken;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of `demo kill` and `demo start`, which may wait for the startup or for an agent.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a request, or a check of its response, has failed.
 #[derive(Debug)]
@@ -76,7 +78,7 @@ impl Http {
 
     /// Returns the status and the body of the response to an empty POST request.
     pub(crate) async fn post(&self, path: &str) -> Result<(u16, String), ClientError> {
-        self.0.call(Method::POST, path, &[], "", TIMEOUT).await.map(status_and_text)
+        self.0.call(Method::POST, path, &[], "", ACTION_TIMEOUT).await.map(status_and_text)
     }
 
     /// Creates an object with a request to `route`, unless it can be read at `location`. So a write with an unknown outcome can be repeated.

@@ -54,8 +54,8 @@ impl<'a> Guide<'a> {
 These checks have passed. To repeat one, paste its command into another terminal.
 {checks}
 Web UI    http://localhost:{HTTP_PORT}/ui/dc1/mesh?window=1m
-Log in    with the token {token}
-Bookshop  http://{shop}/ (calls to ratings have an injected delay and errors)
+Log in    Click \"Log in\" at the top right, and enter the token {token}
+Bookshop  http://{shop}/ gets steady traffic. Calls to ratings have an injected fault.
 CLI       {praetor} operator federation
 
 Two failures to try:

@@ -20,6 +20,8 @@ use tokio::time::{sleep, timeout};
 /// A step takes a few seconds at most, unless the machine is overloaded.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(200));
+/// On a busy machine, a change of leader can interrupt `config write`, which is safe to repeat.
+const WRITE_ATTEMPTS: u32 = 3;
 
 struct Startup<'a> {
     processes: &'a mut Processes,
@@ -79,16 +81,22 @@ impl Startup<'_> {
     async fn write_entries(&mut self) -> Result<(), Error> {
         let server = self.all[0].host.at(HTTP_PORT);
         let arguments = format!("config write -http-addr {server} -token-file ../management.token .");
-        self.processes.start(ENTRIES, &arguments).await?;
-        let log = self.processes.log(ENTRIES);
-        match timeout(STEP_TIMEOUT, self.processes.next_exit()).await {
-            Ok(Ok((name, status))) if name == ENTRIES && status.success() => Ok(()),
-            Ok(exit) => Err(self.exited(exit?)),
-            Err(elapsed) => Err(Error::TimedOut {
+        let mut attempts_left = WRITE_ATTEMPTS;
+        loop {
+            attempts_left -= 1;
+            self.processes.start(ENTRIES, &arguments).await?;
+            let exit = timeout(STEP_TIMEOUT, self.processes.next_exit()).await;
+            let (name, status) = exit.map_err(|elapsed| Error::TimedOut {
                 what: "the config entries".to_owned(),
                 reason: elapsed.to_string(),
-                log,
-            }),
+                log: self.processes.log(ENTRIES),
+            })??;
+            if name == ENTRIES && status.success() {
+                return Ok(());
+            }
+            if name != ENTRIES || attempts_left == 0 {
+                return Err(self.exited((name, status)));
+            }
         }
     }
 

@@ -9,9 +9,17 @@ use crate::{
     processes::Processes,
     watchers::{self, Leader},
 };
+use futures_util::future::join_all;
 use runtime::Tasks;
-use std::convert::Infallible;
-use tokio::sync::mpsc;
+use std::{convert::Infallible, time::Duration};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
+
+const AGENT_POLL: Duration = Duration::from_millis(100);
+/// How long `demo start` waits for restarted agents.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(
     processes: &mut Processes,
@@ -35,7 +43,7 @@ pub(crate) async fn run(
             Some((action, reply)) = requests.recv() => if !reply.is_closed() {
                 let report = match action {
                     Action::Kill(name) => kill(processes, &leader, name).await,
-                    Action::Start(name) => start(processes, name).await,
+                    Action::Start(name) => start(processes, clients, name).await,
                 };
                 if let Ok(report) = &report {
                     guide.step(report)?;
@@ -61,7 +69,7 @@ async fn kill(processes: &mut Processes, leader: &Leader, name: String) -> Resul
     Ok(format!("Killed {name}{role}"))
 }
 
-async fn start(processes: &mut Processes, name: Option<String>) -> Result<String, Error> {
+async fn start(processes: &mut Processes, clients: &Clients, name: Option<String>) -> Result<String, Error> {
     let mut wanted = match &name {
         Some(name) => vec![find(name)?],
         None => layout::processes(),
@@ -70,18 +78,31 @@ async fn start(processes: &mut Processes, name: Option<String>) -> Result<String
     if wanted.is_empty() {
         return Ok(format!("{} is already running", name.as_deref().unwrap_or("Every process")));
     }
-    for process in &wanted {
+    let (agents, others): (Vec<_>, Vec<_>) = wanted.iter().partition(|process| process.is_agent());
+    for agent in &agents {
+        processes.start(&agent.name, &agent.arguments()).await?;
+    }
+    // A gateway exits if its agent does not answer. After the timeout, that exit is reported like any other.
+    let answers = join_all(agents.iter().map(async |agent| {
+        while clients.api(agent).json("/v1/agent/services").await.is_err() {
+            sleep(AGENT_POLL).await;
+        }
+    }));
+    if !others.is_empty() {
+        let _late = timeout(AGENT_TIMEOUT, answers).await;
+    }
+    for process in others {
         processes.start(&process.name, &process.arguments()).await?;
     }
-    Ok(format!("Started {}", names(wanted)))
+    Ok(format!("Started {}", names(&wanted)))
 }
 
 fn find(name: &str) -> Result<Process, Error> {
     layout::processes().into_iter().find(|process| process.name == name).ok_or_else(|| {
-        Error::Refused(format!("The demo has no process {name:?}. It has {}.", names(layout::processes())))
+        Error::Refused(format!("The demo has no process {name:?}. It has {}.", names(&layout::processes())))
     })
 }
 
-fn names(processes: Vec<Process>) -> String {
-    processes.into_iter().map(|process| process.name).collect::<Vec<_>>().join(", ")
+fn names(processes: &[Process]) -> String {
+    processes.iter().map(|process| process.name.as_str()).collect::<Vec<_>>().join(", ")
 }
