@@ -18,6 +18,7 @@ mod commands;
 mod config_plan;
 mod conformance_go;
 mod core;
+mod demo;
 mod deployments;
 mod differential;
 mod external_checks;
