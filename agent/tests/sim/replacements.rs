@@ -16,13 +16,17 @@ use rand::{
 use rpc::{Writer as _, report::AutopilotReport};
 use runtime::Shutdown;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use types::command::{AutopilotConfig, Command};
 
 /// The time in which a replacement must vote. It covers an election, failure detection and the stabilization time.
 const VOTE_BOUND: Duration = Duration::from_secs(60);
 /// How long autopilot may go on counting a server that has crashed.
 const NOTICE_BOUND: Duration = Duration::from_millis(500);
+/// How long a server with its predecessor's name may serve reads before it votes. The Helm chart's readiness probe relies on this bound.
+const READY_BOUND: Duration = Duration::from_millis(1500);
+/// The time after a crash in which a leader cannot yet tell that the server is lost.
+const DOUBT: Duration = Duration::from_millis(3500);
 /// Longer than every grace period of autopilot.
 const NAMESAKE_TIME: Duration = Duration::from_secs(70);
 const NAMESAKE_ADDRESS: usize = 15;
@@ -114,7 +118,7 @@ async fn replace(world: &Arc<World>, at: usize, way: Way, rng: &mut impl Rng) ->
     world.note(&format!("replace {}: {way:?}", world.name(at)));
     let commit = world.rafts(PRIMARY).iter().map(|raft| raft.status_now().commit).max().unwrap_or(0);
     world.crash(at, if rng.random() { HostState::Silent } else { HostState::Gone }, rng);
-    let predecessor = machine(world, at);
+    let (predecessor, crashed_at) = (machine(world, at), Instant::now());
     world.lose_disk(at);
     if way.new_address {
         world.readdress(at);
@@ -127,7 +131,14 @@ async fn replace(world: &Arc<World>, at: usize, way: Way, rng: &mut impl Rng) ->
     let votes = async {
         sleep(Duration::from_millis(rng.random_range(0..downtime))).await;
         world.start(at).await;
-        timeout(VOTE_BOUND, await_vote(world, world.raft(at)?)).await.ok()
+        let server = world.raft(at)?;
+        timeout(VOTE_BOUND, server.wait_for_state()).await.ok()?;
+        let due = (Instant::now() + READY_BOUND).max(crashed_at + DOUBT);
+        timeout(VOTE_BOUND, await_vote(world, server)).await.ok()?;
+        if world.shape.keeps_expect && !way.new_name && Instant::now() > due {
+            world.journal.fail(format!("a replacement votes {:?} too late after {way:?}", due.elapsed()));
+        }
+        Some(())
     };
     let is_honest = async {
         sleep(NOTICE_BOUND).await;

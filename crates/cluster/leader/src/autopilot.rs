@@ -209,7 +209,7 @@ pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now
     actions
 }
 
-/// Whether a server that is being added, or is catching up, will be promoted as soon as it is healthy.
+/// Whether a non-voter will be promoted without the stabilization time, once it has caught up and any late voter is lost.
 pub(crate) fn awaits_voter(
     view: &MembershipView<'_>,
     actions: &[Action],
@@ -217,13 +217,15 @@ pub(crate) fn awaits_voter(
     now_ms: u64,
 ) -> bool {
     let gossip = seen(view);
-    let remaining = Contacts::new(view, &gossip, stability, now_ms).remaining_voters(view);
-    let is_catching_up = |s: &RaftServer| {
+    let contacts = Contacts::new(view, &gossip, stability, now_ms);
+    let late = view.servers.iter().filter(|s| s.voter && contacts.is_late(s.id)).count();
+    let is_waiting = |s: &RaftServer| {
         let may_vote = gossip.get(&s.id).is_some_and(|seen| is_alive(seen.status) && !seen.read_replica);
-        may_vote && !s.voter && stability.healthy_since(s.id).is_none()
+        may_vote && !s.voter && (late > 0 || stability.healthy_since(s.id).is_none())
     };
     let is_adding = actions.iter().any(|action| matches!(action, Action::AddLearner(..)));
-    remaining < view.bootstrap_expect as usize && (is_adding || view.servers.iter().any(is_catching_up))
+    contacts.remaining_voters(view) < view.bootstrap_expect as usize + late
+        && (is_adding || view.servers.iter().any(is_waiting))
 }
 
 /// The planned voter changes and the upgrade status.

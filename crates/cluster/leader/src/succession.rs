@@ -14,6 +14,8 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 const LATE_AFTER: Duration = Duration::from_secs(1);
 /// After this long without an answer it is lost, if gossip does not list it as alive either.
 const LOST_AFTER: Duration = Duration::from_secs(3);
+/// The same for a server that has not answered since the election, such as the previous leader, whose silence began earlier.
+const LOST_SINCE_ELECTION_AFTER: Duration = Duration::from_secs(1);
 /// After this long it is lost whatever gossip says, so that it cannot delay promotions forever.
 const LOST_DESPITE_GOSSIP_AFTER: Duration = Duration::from_secs(20);
 
@@ -55,9 +57,14 @@ impl Contacts {
             // A server that has never answered this leader has been unhealthy for as long as the leader has known it.
             let silence = last_contact.unwrap_or_else(|| stability.unchanged_for(id, false, now_ms));
             let is_listed_alive = gossip.get(&id).is_some_and(|seen| is_alive(seen.status));
+            let lost_after = match last_contact {
+                _ if is_listed_alive => LOST_DESPITE_GOSSIP_AFTER,
+                Some(_) => LOST_AFTER,
+                None => LOST_SINCE_ELECTION_AFTER,
+            };
             if id == view.own_id {
                 Contact::Answering(Duration::ZERO)
-            } else if silence >= if is_listed_alive { LOST_DESPITE_GOSSIP_AFTER } else { LOST_AFTER } {
+            } else if silence >= lost_after {
                 Contact::Lost(silence)
             } else if last_contact.is_none() || silence > late_after {
                 Contact::Late
@@ -70,6 +77,10 @@ impl Contacts {
 
     pub(crate) fn is_lost(&self, id: ServerId) -> bool {
         matches!(self.0.get(&id), Some(Contact::Lost(_)))
+    }
+
+    pub(crate) fn is_late(&self, id: ServerId) -> bool {
+        self.0.get(&id) == Some(&Contact::Late)
     }
 
     /// Counts the voters that are not lost.

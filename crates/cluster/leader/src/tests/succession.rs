@@ -96,6 +96,21 @@ fn a_server_whose_name_was_taken_gets_no_grace_period() {
 }
 
 #[test]
+fn a_new_leader_gives_each_voter_time_to_answer() {
+    let mut w = with_namesake(Duration::ZERO);
+    w.stability = Stability::default();
+    let good = ServerHealth { last_contact: Duration::ZERO, lag: 0, is_detached: false };
+    let health = [1, 2, 4].map(|n| (id(n), good)).into();
+    let swap = vec![Action::Remove(id(3), RemoveReason::Dead), Action::Promote(id(4))];
+    for (now_ms, expected) in [(0, vec![]), (999, vec![]), (1_000, swap)] {
+        assert_eq!(
+            w.with_view(&health, |view, stability| plan_membership(view, stability, now_ms)),
+            expected
+        );
+    }
+}
+
+#[test]
 fn a_server_that_answers_stays_whoever_has_its_name_address_or_id() {
     let mut w = with_namesake(Duration::ZERO);
     w.settle(2_000);
