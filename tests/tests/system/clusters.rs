@@ -1,6 +1,6 @@
 //! Clusters stay apart, clients survive the replacement of their servers, and dead servers stay out of Raft.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use harness::cluster::{Cluster, Node, wait_for};
 use rustix::process::Signal;
 
@@ -113,5 +113,40 @@ fn a_terminated_leader_transfers_leadership_and_stays_a_member() -> Result<()> {
             node.log()
         );
     }
+    Ok(())
+}
+
+/// The IP addresses of the voters.
+fn voters(node: &Node) -> Option<Vec<String>> {
+    let configuration = node.get("/v1/operator/raft/configuration?stale")?;
+    let voters = configuration["Servers"].as_array()?.iter().filter(|server| server["Voter"] == true);
+    voters.map(|server| Some(server["Address"].as_str()?.split(':').next()?.to_owned())).collect()
+}
+
+#[test]
+fn a_second_server_can_be_replaced_as_soon_as_the_first_replacement_votes() -> Result<()> {
+    let mut cluster = Cluster::new(3, 2)?;
+    cluster.nodes[..3].iter_mut().try_for_each(Node::start)?;
+    cluster.wait_formed(3)?;
+    ensure!(cluster.nodes[0].call("PUT", "/v1/kv/kept", "x").status == 200);
+    // Like a pod that lost its volume, each replacement has its predecessor's name, another address and a new node ID.
+    for (name, host) in [("server3", "client1"), ("server2", "client2")] {
+        let predecessor = cluster.node_mut(name)?;
+        predecessor.kill();
+        let old = predecessor.ip.to_string();
+        let successor = cluster.node_mut(host)?;
+        successor.args = ["-server", "-bootstrap-expect", "3", "-node", name].map(String::from).into();
+        successor.start()?;
+        let new = successor.ip.to_string();
+        let votes = || voters(&cluster.nodes[0]).filter(|voters| voters.contains(&new));
+        let (voters, _) = wait_for("the replacement to vote", votes).with_context(|| cluster.logs())?;
+        ensure!(voters.len() == 3 && !voters.contains(&old), "{new} votes among {voters:?}");
+    }
+    cluster.wait_formed(3)?;
+    let is_restored = |health: &serde_json::Value| {
+        health["FailureTolerance"] == 1 && health["Servers"].as_array().is_some_and(|all| all.len() == 3)
+    };
+    cluster.wait_everywhere("three healthy servers", "/v1/operator/autopilot/health", is_restored)?;
+    ensure!(cluster.node("client2")?.get("/v1/kv/kept").is_some());
     Ok(())
 }
