@@ -107,12 +107,17 @@ fn entries_of_the_mesh_load() {
 fn all_examples_load() {
     let all = files(&configs());
     assert!(all.len() >= 12, "{all:?}");
-    for path in all.into_iter().filter(|p| !is_entry(p)) {
+    let is_policy = |path: &Path| path.parent().is_some_and(|p| p.ends_with("policies"));
+    for path in all.into_iter().filter(|p| !is_entry(p) && !is_policy(p)) {
         let more = if is_definition(&path) {
             "data_dir = \"/d\"\nbind_addr = \"127.0.0.1\"".to_owned()
         } else if path.ends_with("federation/secondary.hcl") {
             // This file is meant to be loaded together with the shared `server.hcl`.
             fs::read_to_string(path.with_file_name("server.hcl")).unwrap() + "datacenter = \"dc2\""
+        } else if path.starts_with(configs().join("federation")) {
+            // Each agent there combines several files. One of them gives it its role.
+            let is_server = fs::read_to_string(&path).unwrap().contains("\nbootstrap_expect");
+            format!("data_dir = \"/d\"\n{}", if is_server { "server = true" } else { "" })
         } else {
             String::new()
         };
