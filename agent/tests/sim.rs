@@ -4,7 +4,7 @@
 //! A seed selects the datacenters and fault kinds (`shape.rs`), then the faults (`nemesis.rs`) and the workload (`load.rs`).
 //! `check.rs` has the safety properties, and `healing.rs` the liveness properties. `history.rs` drives one run, called a history.
 //!
-//! `PRAETOR_SIM_SEEDS` sets the number of runs (10), starting at `PRAETOR_SIM_FIRST_SEED` (1). `PRAETOR_SIM_SEED` reruns a single
+//! `PRAETOR_SIM_SEEDS` sets the number of runs (12), starting at `PRAETOR_SIM_FIRST_SEED` (1). `PRAETOR_SIM_SEED` reruns a single
 //! seed, and `PRAETOR_SIM_LOG=1` prints the log with simulated timestamps.
 
 #![allow(missing_docs, clippy::print_stdout, clippy::panic, reason = "a test")]
@@ -71,13 +71,14 @@ fn history(script: Script, seed: u64) -> History {
     runtime.block_on(script(seed))
 }
 
-/// Simulates each seed that the environment selects. Returns the number of seeds, and the rare states (`Marks`) that they reached.
-fn sweep(script: Script) -> (u64, Marks) {
+/// Simulates each seed that the environment selects, and the `regressions`: other seeds that have found a bug. Returns the number of
+/// selected seeds, and the rare states (`Marks`) that were reached.
+fn sweep(script: Script, regressions: &[u64]) -> (u64, Marks) {
     let first = env("PRAETOR_SIM_SEED").or(env("PRAETOR_SIM_FIRST_SEED")).unwrap_or(1);
-    let count = env("PRAETOR_SIM_SEED").map_or(env("PRAETOR_SIM_SEEDS").unwrap_or(10), |_| 1);
+    let count = env("PRAETOR_SIM_SEED").map_or(env("PRAETOR_SIM_SEEDS").unwrap_or(12), |_| 1);
+    let all = (first..first + count).chain(regressions.iter().copied().filter(|_| count > 1));
     // Simulation runs differ in length, so the threads take seeds from a shared queue instead of fixed ranges.
-    let (seeds, marks, failed) =
-        (Mutex::new(first..first + count), Mutex::new(Marks::new()), Mutex::new(Vec::new()));
+    let (seeds, marks, failed) = (Mutex::new(all), Mutex::new(Marks::new()), Mutex::new(Vec::new()));
     let run = |seed| {
         let history = history(script, seed);
         history.marks.iter().for_each(|(mark, n)| *marks.lock().entry(*mark).or_default() += n);
@@ -105,7 +106,7 @@ fn sweep(script: Script) -> (u64, Marks) {
 
 #[test]
 fn a_datacenter_keeps_its_promises() {
-    let (seeds, marks) = sweep(FAULTS);
+    let (seeds, marks) = sweep(FAULTS, &[]);
     let missed: Vec<_> = MARKS.iter().filter(|mark| !marks.contains_key(mark)).collect();
     assert!(seeds < SWEEP_SEEDS || missed.is_empty(), "{seeds} seeds never reached {missed:?}");
 }
@@ -139,17 +140,17 @@ fn a_deliberate_bug_is_caught() {
 
 #[test]
 fn servers_return_at_new_addresses() {
-    sweep(MOVES);
+    sweep(MOVES, &[]);
 }
 
 #[test]
 fn a_replacement_that_votes_has_restored_the_failure_tolerance() {
-    sweep(REPLACEMENTS);
+    sweep(REPLACEMENTS, &[55, 102]);
 }
 
 #[test]
 fn tokens_and_versions_are_deleted_when_they_expire() {
-    sweep(EXPIRY);
+    sweep(EXPIRY, &[]);
 }
 
 #[test]
