@@ -410,3 +410,21 @@ fn an_end_during_the_startup_leaves_no_process() -> Result<()> {
     assert_eq!(place.await_end(&mut demo)?.code(), Some(1));
     Ok(())
 }
+
+#[test]
+fn a_small_disk_is_refused_before_anything_starts() -> Result<()> {
+    let place = Place::new()?;
+    fs::create_dir(place.file(""))?;
+    harness::federation::run(
+        "mount",
+        &["-t", "tmpfs", "-o", "size=40m", "disk", &place.file("").to_string_lossy()],
+    )?;
+    let out = place.installed_demo()?.output()?;
+    harness::federation::run("umount", &[&place.file("").to_string_lossy()])?;
+    let error = String::from_utf8_lossy(&out.stderr);
+    ensure!(
+        out.status.code() == Some(1) && out.stdout.is_empty() && error.contains("needs 200 MiB"),
+        "{out:?}"
+    );
+    Ok(())
+}

@@ -23,6 +23,9 @@ pub(crate) const ENTRIES: &str = "entries";
 const POLICIES: &str = "policies";
 const CA: &str = "ca";
 
+/// The servers preallocate their logs, and elect no leader on a disk that is nearly full.
+const NEEDED_MIB: u64 = 200;
+
 const PUBLIC: u32 = 0o644;
 const SECRET: u32 = 0o600;
 const EXECUTABLE: u32 = 0o755;
@@ -62,6 +65,7 @@ impl Directory {
         for name in processes.iter().map(|process| process.name.as_str()).chain([ENTRIES, POLICIES, CA]) {
             self.reset(name)?;
         }
+        self.check_space()?;
         for (prefix, directory) in [(files::ENTRIES, ENTRIES), (files::POLICIES, POLICIES)] {
             self.copy(prefix, directory)?;
         }
@@ -79,6 +83,20 @@ impl Directory {
             }
         }
         Ok(())
+    }
+
+    /// Fails if the file system is known to be too small. Some report no size.
+    fn check_space(&self) -> Result<(), Error> {
+        match platform::fs::space(&self.path)
+            .ok()
+            .filter(|space| space.total > 0)
+            .map(|space| space.available >> 20)
+        {
+            Some(available_mib) if available_mib < NEEDED_MIB => {
+                Err(Error::NoSpace { path: self.path.clone(), needed_mib: NEEDED_MIB, available_mib })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn write_agent(&self, agent: &Process, credentials: &Credentials) -> Result<(), Error> {

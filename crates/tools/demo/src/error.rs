@@ -24,6 +24,11 @@ pub enum Error {
         .0.join("\n")
     )]
     PortsTaken(Vec<String>),
+    #[error(
+        "The demo needs {needed_mib} MiB of disk space, and {} has {available_mib} MiB. Choose another directory with -dir.",
+        path.display()
+    )]
+    NoSpace { path: PathBuf, needed_mib: u64, available_mib: u64 },
     #[error("{name} ended during startup ({status}).\nSee {}", log.display())]
     Exited { name: String, status: ExitStatus, log: PathBuf },
     #[error("Timed out waiting for {what}: {reason}\nSee {}", log.display())]

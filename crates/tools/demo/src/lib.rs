@@ -39,15 +39,19 @@ use std::{convert::Infallible, io, path::Path};
 /// The directory of the demo's files, unless the user chooses another.
 pub const DEFAULT_DIRECTORY: &str = "praetor-demo";
 
+/// Enough for the pipes and connections to all processes.
+const OPEN_FILES_WANTED: u64 = 1024;
+
 /// Prints text for the user.
 pub type Print<'a> = &'a mut dyn FnMut(&str) -> io::Result<()>;
 
 /// Runs the demo in `directory` until a signal stops it. No child process outlives the call.
 ///
 /// # Errors
-/// The directory or a port is not available, a step of the startup fails, or `print` does.
+/// The directory, its disk space or a port is not available, a step of the startup fails, or `print` does.
 pub fn run(directory: &Path, print: Print<'_>) -> Result<(), Error> {
     block_on(async |tasks| {
+        platform::process::raise_open_files(OPEN_FILES_WANTED);
         let mut signals = stop_signals().map_err(Error::io("listen for signals"))?;
         let program = std::env::current_exe().map_err(Error::io("find this program"))?;
         let directory = Directory::claim(directory)?;
