@@ -40,7 +40,8 @@ impl Disk {
     }
 
     fn remount(&self, option: &str) -> Result<()> {
-        let mount = ["mount", "-o", &format!("remount,{option}"), &self.at];
+        // With the source named, `mount` does not repeat the old options, whose user ID is not valid in a user namespace.
+        let mount = ["mount", "-o", &format!("remount,{option}"), "disk", &self.at];
         ensure!(Command::new("nsenter").args(["-m", "-t", &self.pid]).args(mount).status()?.success());
         Ok(())
     }

@@ -448,7 +448,8 @@ fn envoy_accepts_recorded_configurations() -> Result<()> {
         let etc = scratch.path().display().to_string();
         let roots = json!(std::fs::read_to_string(scratch.path().join("ca.pem"))?).to_string();
         let bootstrap = bootstrap.to_string().replace(&json!(SYSTEM_ROOTS).to_string(), &roots);
-        std::fs::write(&path, bootstrap.replace("/etc/", &format!("{etc}/")))?;
+        // Envoy also creates the files of access logs, which the recordings put into /tmp.
+        std::fs::write(&path, bootstrap.replace("\"/tmp/", "\"/etc/").replace("/etc/", &format!("{etc}/")))?;
         let out = Process::new(&envoy)
             .args(["--mode", "validate", "--log-level", "error", "-c"])
             .arg(&path)
