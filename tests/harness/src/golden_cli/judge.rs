@@ -142,7 +142,9 @@ fn file(path: &Path, name: &str, want: Option<&FileExpect>, normal: &Normalizer)
         diff.push(format!("file {name} begins otherwise"));
     }
     if !want.x509.is_empty() || !want.x509_not.is_empty() {
-        let shown = Command::new("openssl").args(["x509", "-noout", "-text", "-in"]).arg(path).output();
+        // The default format of names depends on the release of OpenSSL.
+        let arguments = ["x509", "-noout", "-text", "-nameopt", "oneline", "-in"];
+        let shown = Command::new("openssl").args(arguments).arg(path).output();
         let text = shown.map_or_else(
             |error| format!("openssl: {error}"),
             |out| String::from_utf8_lossy(&out.stdout).into_owned(),
