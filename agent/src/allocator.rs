@@ -1,7 +1,51 @@
-//! Tunes mimalloc for an agent.
+//! The program's allocator: mimalloc, tuned for an agent.
 
-use libmimalloc_sys::{mi_option_set_default, mi_option_t};
-use std::ffi::c_long;
+use libmimalloc_sys::{mi_malloc, mi_option_set_default, mi_option_t, mi_zalloc};
+use mimalloc::MiMalloc;
+use std::{
+    alloc::{GlobalAlloc, Layout},
+    ffi::c_long,
+};
+
+/// mimalloc, through its plain functions where their alignment suffices.
+///
+/// [`MiMalloc`] always calls the aligned ones. Unless the size is a power of two, they take a slow path and a block of the next size class.
+pub struct Allocator;
+
+/// Whether every block of mimalloc has the alignment of `layout`.
+fn is_plain(layout: Layout) -> bool {
+    layout.align() <= align_of::<usize>()
+}
+
+// SAFETY: mimalloc aligns every block to at least a word, and frees or resizes a block whichever of its functions returned it.
+#[expect(unsafe_code, reason = "the trait is unsafe")]
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller's contract is passed on.
+        unsafe { if is_plain(layout) { mi_malloc(layout.size()).cast() } else { MiMalloc.alloc(layout) } }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller's contract is passed on.
+        unsafe {
+            if is_plain(layout) { mi_zalloc(layout.size()).cast() } else { MiMalloc.alloc_zeroed(layout) }
+        }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller's contract is passed on.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller's contract is passed on.
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+}
 
 /// `mi_option_purge_delay`, which the bindings do not name.
 const PURGE_DELAY: mi_option_t = 15;
@@ -18,6 +62,25 @@ pub fn purge_sooner() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[expect(unsafe_code, reason = "the trait is unsafe")]
+    fn every_block_is_aligned_and_keeps_its_bytes() {
+        for (size, align) in (1..=2100).flat_map(|size| [1, 8, 16, 64].map(|align| (size, align))) {
+            let [layout, grown] = [size, size * 3].map(|size| Layout::from_size_align(size, align).unwrap());
+            // SAFETY: each block is used within its size, and freed once with its layout.
+            unsafe {
+                let (plain, zeroed) = (Allocator.alloc(layout), Allocator.alloc_zeroed(layout));
+                assert!(std::slice::from_raw_parts(zeroed, size).iter().all(|byte| *byte == 0));
+                plain.write_bytes(7, size);
+                let moved = Allocator.realloc(plain, layout, grown.size());
+                assert!(std::slice::from_raw_parts(moved, size).iter().all(|byte| *byte == 7));
+                assert_eq!([plain, zeroed, moved].map(|block| block.addr() % align), [0; 3], "{layout:?}");
+                Allocator.dealloc(zeroed, layout);
+                Allocator.dealloc(moved, grown);
+            }
+        }
+    }
 
     #[test]
     #[expect(unsafe_code, reason = "the option has no safe getter")]

@@ -1,10 +1,11 @@
 //! The binary with one injected fault, selected by `PRAETOR_FAULT`. It checks that the tests detect faults. Never deploy it.
 
 use faults::Fault;
+use praetor::allocator::Allocator;
 use std::process::ExitCode;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 #[expect(clippy::print_stderr, reason = "a developer tool, and logging is not set up yet")]
 fn main() -> ExitCode {

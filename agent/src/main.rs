@@ -1,9 +1,10 @@
 //! The `praetor` binary. Under a link named `consul` it behaves the same.
 
+use praetor::allocator::Allocator;
 use std::process::ExitCode;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 /// The commands that can run as a Windows service.
 const DAEMONS: [&[&str]; 5] = [

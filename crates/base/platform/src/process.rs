@@ -115,7 +115,8 @@ pub fn set_thread_nice(nice: i32) -> io::Result<()> {
 /// The CPU time that the calling thread has used. Windows does not count it finely enough.
 pub fn thread_cpu_time() -> Option<Duration> {
     cfg_select! {
-        unix => { rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().ok() }
+        // Through libc, because rustix calls the vDSO, which valgrind unmaps.
+        unix => { nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().ok().map(Duration::from) }
         _ => { None }
     }
 }

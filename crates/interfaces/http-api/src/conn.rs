@@ -78,7 +78,7 @@ fn guarded(handler: impl Future<Output = Outcome>) -> impl Future<Output = Outco
     AssertUnwindSafe(handler).catch_unwind().map(|answered| {
         answered.unwrap_or_else(|_panic| {
             tracing::error!("a request handler panicked");
-            Outcome::Response(closing(StatusCode::INTERNAL_SERVER_ERROR, "internal error"))
+            Outcome::Response(Box::new(closing(StatusCode::INTERNAL_SERVER_ERROR, "internal error")))
         })
     })
 }

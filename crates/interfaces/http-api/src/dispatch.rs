@@ -79,6 +79,7 @@ impl Dispatcher {
 ///
 /// Thousands of these futures wait at a time, so what is not needed for waiting is boxed. An `async fn` would store its arguments
 /// twice.
+#[inline]
 pub(crate) fn answer<'a>(
     dispatcher: &'a Dispatcher,
     parts: Parts,
@@ -128,9 +129,9 @@ pub(crate) fn answer<'a>(
             Box::pin(body.discard(&parts.headers)).await;
         }
         let outcome = match routed {
-            Routed::Other(response) => Outcome::Response(response),
+            Routed::Other(response) => Outcome::Response(Box::new(response)),
             Routed::Api(reply, wants) => {
-                Outcome::Api(ApiReply { reply, wants, config, spare: parts.headers })
+                Outcome::Api(Box::new(ApiReply { reply, wants, config, spare: parts.headers }))
             }
         };
         if dispatcher.is_reserve {
@@ -140,7 +141,7 @@ pub(crate) fn answer<'a>(
         }
         let mut response = outcome.into_response();
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        Outcome::Response(response)
+        Outcome::Response(Box::new(response))
     })
 }
 

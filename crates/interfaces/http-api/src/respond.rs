@@ -32,11 +32,11 @@ pub(crate) struct Wants {
     pub(crate) gzip: bool,
 }
 
-/// The result of a request.
+/// The result of a request. It is boxed, because each layer of futures around a handler copies it.
 pub(crate) enum Outcome {
     /// Not encoded yet.
-    Api(ApiReply),
-    Response(Response<ReplyBody>),
+    Api(Box<ApiReply>),
+    Response(Box<Response<ReplyBody>>),
 }
 
 /// The arguments of [`api_response`].
@@ -51,11 +51,12 @@ pub(crate) struct ApiReply {
 impl Outcome {
     pub(crate) fn into_response(self) -> Response<ReplyBody> {
         match self {
-            Self::Api(ApiReply { reply, wants, config, mut spare }) => {
+            Self::Api(api) => {
+                let ApiReply { reply, wants, config, mut spare } = *api;
                 spare.clear();
                 api_response(reply, wants, &config, spare)
             }
-            Self::Response(response) => response,
+            Self::Response(response) => *response,
         }
     }
 }

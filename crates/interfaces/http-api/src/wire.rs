@@ -70,7 +70,8 @@ impl Encoder {
         unix_seconds: u64,
     ) -> Result<Arc<Wire>, Box<Response<ReplyBody>>> {
         let mut source = None;
-        if let Outcome::Api(ApiReply { reply, wants, config, .. }) = &outcome
+        if let Outcome::Api(api) = &outcome
+            && let ApiReply { reply, wants, config, .. } = &**api
             && let ReplyBody::Bytes(body) = &reply.body
             && body.len() <= CACHED_BODY_MAX
         {

@@ -177,6 +177,22 @@ impl Lent<'_> {
     }
 }
 
+/// Reads at most [`READ_BYTES_MAX`] into a larger buffer. Not inlined, because of its large frame.
+#[inline(never)]
+fn poll_read_part(
+    stream: &mut Heads<Box<dyn Io>>,
+    cx: &mut Context<'_>,
+    buf: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    #[expect(
+        clippy::large_stack_arrays,
+        reason = "a part of hyper's buffer would have to be zeroed for each read"
+    )]
+    let mut space = [MaybeUninit::uninit(); READ_BYTES_MAX];
+    let mut part = ReadBuf::uninit(&mut space);
+    Pin::new(stream).poll_read(cx, &mut part).map_ok(|()| buf.put_slice(part.filled()))
+}
+
 impl AsyncRead for Lent<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -188,11 +204,7 @@ impl AsyncRead for Lent<'_> {
             return Pin::new(stream).poll_read(cx, buf);
         }
         if unread.is_empty() {
-            let mut part = ReadBuf::new(buf.initialize_unfilled_to(READ_BYTES_MAX));
-            ready!(Pin::new(stream).poll_read(cx, &mut part))?;
-            let n = part.filled().len();
-            buf.advance(n);
-            return Poll::Ready(Ok(()));
+            return poll_read_part(stream, cx, buf);
         }
         let n = unread.len().min(buf.remaining());
         buf.put_slice(&unread[..n]);
