@@ -156,7 +156,10 @@ const SHELLS: &[(&str, &[&str])] = &[
         "membership",
         &["types", "faults", "federation", "gossip-driver", "leader", "raft", "rpc", "runtime", "telemetry"],
     ),
-    ("authority", &["types", "acl", "catalog", "connect-ca", "faults", "rpc", "runtime", "tls", "vault"]),
+    (
+        "authority",
+        &["types", "acl", "catalog", "connect-ca", "faults", "overload", "rpc", "runtime", "tls", "vault"],
+    ),
     ("gateway", &[]),
     ("api-client", &["types", "runtime", "tls"]),
     (

@@ -12,6 +12,11 @@ pub struct LogThrottle {
 }
 
 impl LogThrottle {
+    /// One that has allowed nothing yet.
+    pub const fn new() -> Self {
+        Self { logged_at: None }
+    }
+
     /// Whether to log now.
     pub fn allows(&mut self) -> bool {
         let is_due = self.logged_at.is_none_or(|at| at.elapsed() >= INTERVAL);

@@ -121,7 +121,16 @@ pub fn encode_into<T: Serialize + ?Sized>(
 /// # Errors
 /// [`CodecError::Encode`] when the value has no binary form.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut out = encode_as(FIRST, value)?;
+    encode_sized(0, value)
+}
+
+/// The same, for a message that is expected to have about `bytes`.
+///
+/// # Errors
+/// As [`encode`].
+pub fn encode_sized<T: Serialize + ?Sized>(bytes: usize, value: &T) -> Result<Vec<u8>, CodecError> {
+    let mut out = Vec::with_capacity(bytes + 128);
+    encode_into(FIRST, value, &mut out)?;
     out[0] = out[0].min(TAGGED);
     Ok(out)
 }

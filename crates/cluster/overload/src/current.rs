@@ -26,6 +26,7 @@ const SLICE: Duration = Duration::from_millis(10);
 const REQUEST_COPIES: usize = 8;
 /// How often a waiting request looks whether there is room.
 const ROOM_INTERVAL: Duration = Duration::from_millis(50);
+const TOO_MANY_WRITES: &str = "too many costly writes in progress";
 const NO_ROOM: &str = "no memory for more requests and responses in flight";
 
 /// Completes the description of the request, before it first waits.
@@ -155,9 +156,22 @@ pub async fn admit_write(write: Write) -> Result<Option<Admitted>, RequestError>
     let admitted = governor.writes.admit(caller, move || write.estimate(request_bytes(), learned()));
     match Box::pin(tokio::time::timeout(WAIT_MAX, admitted)).await {
         Ok(admitted) => Ok(admitted),
-        Err(_elapsed) => {
-            with(|ticket| ticket.refuse("too many costly writes in progress")).map_or(Ok(None), Err)
-        }
+        Err(_elapsed) => with(|ticket| ticket.refuse(TOO_MANY_WRITES)).map_or(Ok(None), Err),
+    }
+}
+
+/// Waits until the caller has few writes in flight to `datacenter` whose results may have any size. Those arrive unasked for room.
+///
+/// # Errors
+/// As [`admit_write`].
+pub async fn admit_forwarded(datacenter: Option<&str>) -> Result<Option<Admitted>, RequestError> {
+    let Some((governor, caller)) = with(|ticket| (ticket.governor.clone(), ticket.caller())) else {
+        return Ok(None);
+    };
+    let admitted = governor.writes.admit_forwarded(governor.hash((caller, datacenter)));
+    match Box::pin(tokio::time::timeout(WAIT_MAX, admitted)).await {
+        Ok(admitted) => Ok(admitted),
+        Err(_elapsed) => with(|ticket| ticket.refuse(TOO_MANY_WRITES)).map_or(Ok(None), Err),
     }
 }
 
@@ -181,7 +195,7 @@ pub fn reserve_result(bytes: impl FnOnce() -> usize) -> Result<(), RequestError>
     let bytes = bytes();
     if bytes >= LARGE_BYTES {
         check(bytes)?;
-        with(|ticket| grow_reservation(ticket, bytes));
+        with(|ticket| grow_kept(ticket, bytes));
     }
     Ok(())
 }
@@ -202,8 +216,9 @@ pub fn is_prepared(bytes: usize) -> bool {
 }
 
 fn find_room(ticket: &mut Ticket, bytes: usize) -> bool {
-    ticket.has_room =
-        ticket.is_exempt || ticket.governor.memory.has_room(ticket.caller(), bytes, Instant::now());
+    let kept = ticket.kept.as_ref().map_or(0, |kept| kept.bytes);
+    ticket.has_room = ticket.is_exempt
+        || ticket.governor.memory.has_room_beside(kept, ticket.caller(), bytes, Instant::now());
     ticket.has_room
 }
 
@@ -294,17 +309,16 @@ pub fn reserve(bytes: usize) -> Result<(), RequestError> {
     reserved.unwrap_or(Ok(()))
 }
 
-/// The same for `bytes` that a request keeps while it asks for more. Nothing refuses it afterwards, because its work would be lost.
+/// The same for `bytes` that a request keeps while it asks for more.
 ///
 /// # Errors
-/// The caller has no room.
+/// The caller's other requests leave no room.
 pub fn keep(bytes: usize) -> Result<(), RequestError> {
     let kept = with(|ticket| {
         if !find_room(ticket, bytes) {
             ticket.shed(NO_ROOM)?;
         }
-        ticket.is_exempt = true;
-        grow_reservation(ticket, bytes);
+        grow_kept(ticket, bytes);
         Ok(())
     });
     kept.unwrap_or(Ok(()))
@@ -329,4 +343,9 @@ fn can_reserve(ticket: &Ticket, bytes: usize) -> bool {
 fn grow_reservation(ticket: &mut Ticket, bytes: usize) {
     let caller = ticket.caller();
     ticket.reservation.get_or_insert_with(|| ticket.governor.memory.reservation(caller)).grow(bytes);
+}
+
+fn grow_kept(ticket: &mut Ticket, bytes: usize) {
+    let caller = ticket.caller();
+    ticket.kept.get_or_insert_with(|| ticket.governor.memory.reservation(caller)).grow(bytes);
 }

@@ -121,6 +121,7 @@ impl Governor {
     }
 
     /// Runs `work` as `request`: measures it, and gives it the turns that it asks [`current`](crate::current) for.
+    #[inline]
     pub fn serve<F: Future>(
         self: &Arc<Self>,
         request: Request,

@@ -73,11 +73,16 @@ impl Memory {
     /// Whether `caller` may build a body of `bytes`. It must hold less than what is free, so it leaves half of the rest to others.
     /// Zero stands for a body that exists already, and is not modest.
     pub(crate) fn has_room(&self, caller: u64, bytes: usize, now: Instant) -> bool {
+        self.has_room_beside(0, caller, bytes, now)
+    }
+
+    /// The same for a request that keeps `kept` bytes already. They do not count, so the last of several such requests can always finish.
+    pub(crate) fn has_room_beside(&self, kept: u64, caller: u64, bytes: usize, now: Instant) -> bool {
         // A buffer that grows needs up to twice its size.
         let fits = (bytes as u64).saturating_mul(2).max(1) <= self.headroom(now);
         let mut state = self.state.lock();
-        let own = state.by_caller.get(&caller).copied().unwrap_or(0);
-        if fits && own < self.budget.saturating_sub(state.held) {
+        let own = state.by_caller.get(&caller).map_or(0, |own| own.saturating_sub(kept));
+        if fits && own < self.budget.saturating_sub(state.held.saturating_sub(kept)) {
             return true;
         }
         state.lacked_at = Some(now);

@@ -243,3 +243,37 @@ async fn only_the_caller_that_has_exhausted_the_budget_loses_costly_results() {
     let _held = governor.serve(from(1), async { current::hold_message(result) }).await;
     assert!(!may_hold(1, MIB).await && may_hold(1, MIB - 1).await && may_hold(2, MIB).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_keep_rows_are_refused_until_the_rest_fit() {
+    let governor = governor();
+    let gather = || {
+        governor.serve(from(1), async {
+            for _ in 0..40 {
+                current::keep(MIB)?;
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            assert_eq!(current::request_bytes(), 0);
+            respond(1).await.map(|_| governor.levels().held_bytes)
+        })
+    };
+    let results = join_all((0..10).map(|_| gather())).await;
+    assert_eq!(Vec::from_iter(results.into_iter().flatten()), [41 * MIB as u64]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_has_few_forwarded_results_in_flight_to_each_datacenter() {
+    let (governor, begun) = (governor(), Instant::now());
+    let write = |host, datacenter| {
+        governor.serve(from(host), async move {
+            let _admitted = current::admit_forwarded(datacenter).await?;
+            let waited = begun.elapsed().as_millis();
+            tokio::time::sleep(Duration::from_millis(1500)).await;
+            Ok(waited)
+        })
+    };
+    let (flood, other, remote) =
+        tokio::join!(biased; join_all((0..9).map(|_| write(1, None))), write(2, None), write(1, Some("dc2")));
+    assert_eq!((&flood[3..5], other, remote), (&[Ok(0), Ok(1500)][..], Ok(0), Ok(0)));
+    assert!(flood[7].is_ok() && is_shed(&flood[8]));
+}

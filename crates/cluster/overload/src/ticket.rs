@@ -55,6 +55,8 @@ pub(crate) struct Ticket {
     pub(crate) has_room: bool,
     /// For the request's own body.
     pub(crate) reservation: Option<Reservation>,
+    /// For the rows and results that it works on.
+    pub(crate) kept: Option<Reservation>,
     queued: Option<Box<Queued>>,
     /// The CPU time since it last waited for anything but a lane, and the most that this has been.
     spent: Duration,
@@ -82,6 +84,7 @@ impl Ticket {
             is_yielding: false,
             has_room: false,
             reservation: None,
+            kept: None,
             queued: None,
             spent: Duration::ZERO,
             peak: Duration::ZERO,
@@ -227,6 +230,7 @@ impl Drop for Ticket {
     }
 }
 
+#[inline]
 pub(crate) fn serve<F: Future>(
     governor: Arc<Governor>,
     request: Request,

@@ -14,6 +14,8 @@ const VALUE_BYTES_MAX: usize = 8 << 20;
 const RECORD_BYTES_MAX: usize = 2 << 20;
 /// The number of small requests of unknown cost that are admitted at once.
 const UNKNOWN_WRITES_MAX: u32 = 128;
+/// The writes with results of unknown size that one caller may have in flight through an agent.
+const FORWARDED_MAX: usize = 4;
 /// Callers are spread over this many lines by their hash.
 const LINES: usize = 256;
 
@@ -39,22 +41,24 @@ impl Write {
     }
 }
 
-/// A write's share of the log, until it is dropped.
+/// A write's share of the log, or its place among those in flight, until it is dropped.
 #[derive(Debug)]
 pub struct Admitted {
-    _micros: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Only the first write of each line waits for room, so callers alternate (stochastic fair queueing).
 pub(crate) struct Writes {
     lines: OnceLock<Box<[Mutex<()>]>>,
     micros: Arc<Semaphore>,
+    forwarded: OnceLock<Box<[Arc<Semaphore>]>>,
 }
 
 impl Default for Writes {
     fn default() -> Self {
         Self {
             lines: Default::default(),
+            forwarded: Default::default(),
             micros: Semaphore::new(QUEUED_TIME_MAX.as_micros() as usize).into(),
         }
     }
@@ -66,6 +70,18 @@ impl Writes {
         let lines = self.lines.get_or_init(|| (0..LINES).map(|_| Mutex::new(())).collect());
         let _head = lines[caller as usize % LINES].lock().await;
         let permit = self.micros.clone().acquire_many_owned(estimate().as_micros() as u32).await;
-        permit.ok().map(|micros| Admitted { _micros: micros })
+        permit.ok().map(|permit| Admitted { _permit: permit })
+    }
+
+    /// Waits for a place in the line of `hash`.
+    pub(crate) async fn admit_forwarded(&self, hash: u64) -> Option<Admitted> {
+        let lines =
+            self.forwarded.get_or_init(|| (0..LINES).map(|_| Semaphore::new(FORWARDED_MAX).into()).collect());
+        lines[hash as usize % LINES]
+            .clone()
+            .acquire_owned()
+            .await
+            .ok()
+            .map(|permit| Admitted { _permit: permit })
     }
 }

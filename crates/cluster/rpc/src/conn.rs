@@ -10,7 +10,7 @@ use crate::{
 use bytes::{Bytes, BytesMut};
 use overload::current;
 use parking_lot::Mutex;
-use runtime::{Net, Shutdown, Stream, Tasks};
+use runtime::{LogThrottle, Net, Shutdown, Stream, Tasks};
 use std::{
     future::poll_fn,
     net::{IpAddr, SocketAddr},
@@ -266,7 +266,10 @@ impl Conn {
             current::turn_if_costly(answer.len()).await?;
         } else {
             if matches!(request, Request::Submit { .. }) && !current::may_hold_result(answer.len()) {
-                tracing::warn!("a write was applied, but this agent has no memory for its result");
+                static LOG: Mutex<LogThrottle> = Mutex::new(LogThrottle::new());
+                if LOG.lock().allows() {
+                    tracing::warn!("a write was applied, but this agent has no memory for its result");
+                }
                 return Err(RequestError::Unknown.into());
             }
             answer = current::hold_message(answer);

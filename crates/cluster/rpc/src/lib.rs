@@ -68,4 +68,4 @@ pub use servers::ServerList;
 pub use service::{AsServer, Restore, RestoreError, ServerSide, Service, name_of_query, request_tenancy};
 pub use service_config::ServiceConfig;
 pub use tunnel::{Sinks, Tunnel, TunnelSink, Tunnels};
-pub use weight::response_bytes;
+pub use weight::{response_bytes, results_bytes};

@@ -35,7 +35,7 @@ pub fn response_bytes(result: &QueryResult) -> usize {
         QueryResult::Checks(rows) => rows.iter().map(check).sum(),
         QueryResult::ServiceHealth(rows) => rows.iter().map(instance).sum(),
         QueryResult::Executed(found) => found.nodes.iter().map(instance).sum(),
-        QueryResult::Txn(answer) => answer.results.iter().map(operation).sum(),
+        QueryResult::Txn(answer) => results_bytes(&answer.results),
         QueryResult::Changes(changes) => match &changes.rows {
             Rows::Full { rows, .. } => response_bytes(rows),
             Rows::Delta { changed, deleted } => response_bytes(changed) + deleted.len() * SHORT_BYTES,
@@ -56,12 +56,18 @@ pub fn response_bytes(result: &QueryResult) -> usize {
     }
 }
 
-/// The bytes of the listed values in `response`. No encoding of it is shorter.
+/// The same for the results of a transaction.
+pub fn results_bytes(results: &[TxnResult]) -> usize {
+    results.iter().map(operation).sum()
+}
+
+/// The bytes of the listed keys and values in `response`. No encoding of it is shorter.
 pub(crate) fn value_bytes(response: &Response) -> usize {
+    let of_entry = |entry: &Arc<KvEntry>| entry.key.len() + entry.value.len();
     let of_results = |results: &[TxnResult]| {
         results
             .iter()
-            .map(|result| if let TxnResult::Kv(entry, true) = result { entry.value.len() } else { 0 })
+            .map(|result| if let TxnResult::Kv(entry, true) = result { of_entry(entry) } else { 0 })
             .sum()
     };
     if let Response::Submit(_, CommandResponse::Txn(answer)) = response {
@@ -69,7 +75,7 @@ pub(crate) fn value_bytes(response: &Response) -> usize {
     }
     let Response::Query(found) = response else { return 0 };
     if let QueryResult::KvList(rows) = &found.result {
-        return rows.iter().map(|entry| entry.value.len()).sum();
+        return rows.iter().map(of_entry).sum();
     }
     if let QueryResult::Txn(answer) = &found.result { of_results(&answer.results) } else { 0 }
 }

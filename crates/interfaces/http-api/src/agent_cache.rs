@@ -94,7 +94,7 @@ impl AgentCache {
         };
         let key = read.key(0);
         let hash = key.hash(&self.state);
-        let entry = self.entries.lock().insert(hash, &key, response.clone());
+        let entry = self.entries.lock().insert((hash, overload::current::caller()), &key, response.clone());
         let follower = Follower::new(read.query.clone(), read.options.clone(), PACE, hash);
         let upkeep = keep_current(
             (self.entries.clone(), entry),
@@ -175,7 +175,7 @@ mod tests {
         let key = AnswerKey { query: &query, options: &options, shape: Shape::Plain, rights: 0 };
         let first = QueryResponse { meta: QueryMeta::default(), result: QueryResult::Kv(None) };
         let entries = Arc::new(Mutex::new(Entries::new(1, usize::MAX)));
-        let entry = entries.lock().insert(0, &key, Arc::new(first));
+        let entry = entries.lock().insert((0, None), &key, Arc::new(first));
         let mut seen = entry.current.subscribe();
         let follower = Follower::new(query.clone(), options.clone(), PACE, 1).resume(7);
         let upkeep =

@@ -1,6 +1,7 @@
 //! Rate and concurrency limits for signing leaves.
 
 use connect_ca::Settings;
+use overload::current;
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{
@@ -10,28 +11,40 @@ use tokio::{
 
 /// How long a request may wait for admission.
 const ADMISSION_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same behind the requests of other identities only, so that the flood of one service cannot keep out the others.
+/// The same behind the requests of other identities only, so that a flood cannot keep out the others. Each caller has one such request.
 const FIRST_ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A rate limiter with a burst of one. Pure: the time is an argument.
 #[derive(Default, Debug)]
 struct Bucket {
     free_at: Option<Instant>,
-    /// The reserved slots that are still ahead, with their identities.
-    waiting: VecDeque<(Instant, String)>,
+    /// The reserved slots that are still ahead.
+    waiting: VecDeque<Slot>,
+}
+
+#[derive(Debug)]
+struct Slot {
+    at: Instant,
+    identity: String,
+    /// Its caller, if it was given the longer wait.
+    late_caller: Option<u64>,
 }
 
 impl Bucket {
     /// Reserves the next time slot and returns the delay until that slot. If the delay is too long, reserves nothing and returns `None`.
-    fn take(&mut self, now: Instant, rate: f64, identity: &str) -> Option<Duration> {
+    fn take(&mut self, now: Instant, rate: f64, identity: &str, caller: Option<u64>) -> Option<Duration> {
         let at = self.free_at.unwrap_or(now).max(now);
         let wait = at - now;
-        self.waiting.drain(..self.waiting.partition_point(|(slot, _)| *slot <= now));
-        let is_first = || !self.waiting.is_empty() && self.waiting.iter().all(|(_, other)| other != identity);
+        self.waiting.drain(..self.waiting.partition_point(|slot| slot.at <= now));
+        let late_caller = caller.filter(|_| wait > ADMISSION_TIMEOUT);
+        let is_other = |slot: &Slot| {
+            slot.identity != identity && (late_caller.is_none() || slot.late_caller != late_caller)
+        };
+        let is_first = || !self.waiting.is_empty() && self.waiting.iter().all(is_other);
         if wait > ADMISSION_TIMEOUT && (wait > FIRST_ADMISSION_TIMEOUT || !is_first()) {
             return None;
         }
-        self.waiting.push_back((at, identity.to_owned()));
+        self.waiting.push_back(Slot { at, identity: identity.to_owned(), late_caller });
         // A rate close to 0 would overflow `Duration`.
         let pause = Duration::try_from_secs_f64(1.0 / rate).unwrap_or(Duration::from_secs(86_400));
         self.free_at = Some(at + pause);
@@ -55,7 +68,12 @@ impl Limit {
         identity: &str,
     ) -> Option<Option<OwnedSemaphorePermit>> {
         if settings.csr_per_second > 0.0 {
-            let wait = self.bucket.lock().take(Instant::now(), settings.csr_per_second, identity)?;
+            let wait = self.bucket.lock().take(
+                Instant::now(),
+                settings.csr_per_second,
+                identity,
+                current::caller(),
+            )?;
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
@@ -93,23 +111,32 @@ mod tests {
         let mut bucket = Bucket::default();
         let now = Instant::now();
         let ms = Duration::from_millis;
-        assert_eq!(bucket.take(now, 10.0, "web"), Some(ms(0)));
+        assert_eq!(bucket.take(now, 10.0, "web", None), Some(ms(0)));
         for n in 1..=5 {
-            assert_eq!(bucket.take(now, 10.0, "web"), Some(ms(100 * n)));
+            assert_eq!(bucket.take(now, 10.0, "web", None), Some(ms(100 * n)));
         }
-        assert_eq!(bucket.take(now, 10.0, "web"), None);
-        assert_eq!(bucket.take(now, 10.0, "web"), None, "who is refused takes nothing");
-        assert_eq!(bucket.take(now + ms(200), 10.0, "web"), Some(ms(400)));
-        assert_eq!(bucket.take(now + ms(5000), 10.0, "web"), Some(ms(0)));
-        assert_eq!(Bucket::default().take(now, f64::MIN_POSITIVE, "web"), Some(ms(0)));
+        assert_eq!(bucket.take(now, 10.0, "web", None), None);
+        assert_eq!(bucket.take(now, 10.0, "web", None), None, "who is refused takes nothing");
+        assert_eq!(bucket.take(now + ms(200), 10.0, "web", None), Some(ms(400)));
+        assert_eq!(bucket.take(now + ms(5000), 10.0, "web", None), Some(ms(0)));
+        assert_eq!(Bucket::default().take(now, f64::MIN_POSITIVE, "web", None), Some(ms(0)));
     }
 
     #[test]
     fn a_flood_of_one_identity_leaves_a_slot_to_each_other_one() {
         let (mut bucket, now) = (Bucket::default(), Instant::now());
-        while bucket.take(now, 10.0, "flood").is_some() {}
-        let admitted = ["a", "a", "b", "c", "d", "e", "f"].map(|name| bucket.take(now, 10.0, name).is_some());
+        while bucket.take(now, 10.0, "flood", None).is_some() {}
+        let admitted =
+            ["a", "a", "b", "c", "d", "e", "f"].map(|name| bucket.take(now, 10.0, name, None).is_some());
         assert_eq!(admitted, [true, false, true, true, true, true, false]);
+    }
+
+    #[test]
+    fn a_flood_of_many_identities_leaves_slots_to_other_callers() {
+        let (mut bucket, now) = (Bucket::default(), Instant::now());
+        let flood = (0..100).filter_map(|n| bucket.take(now, 10.0, &format!("flood-{n}"), Some(1)));
+        assert_eq!(flood.count(), 7);
+        assert_eq!(bucket.take(now, 10.0, "web", Some(2)), Some(Duration::from_millis(700)));
     }
 
     #[tokio::test(start_paused = true)]

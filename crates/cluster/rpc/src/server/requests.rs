@@ -13,7 +13,8 @@ use crate::{
 };
 use bytes::{Bytes, BytesMut};
 use overload::{LARGE_BYTES, Output, Stall, current, top::Usage};
-use runtime::Stream;
+use parking_lot::Mutex;
+use runtime::{LogThrottle, Stream};
 use std::{
     collections::HashMap,
     future::poll_fn,
@@ -243,7 +244,10 @@ fn reassemble(frame: Frame, link: &Link, incoming: &mut Incoming) -> Result<Opti
 /// The error in place of an answer that exceeds a message. A write was applied, so it must not be reported as refused.
 fn too_large(answer: &Answer) -> RequestError {
     if matches!(answer, Ok(Response::Submit(..))) {
-        tracing::warn!("a write was applied, but its result is too large to send to the agent");
+        static LOG: Mutex<LogThrottle> = Mutex::new(LogThrottle::new());
+        if LOG.lock().allows() {
+            tracing::warn!("a write was applied, but its result is too large to send to the agent");
+        }
         return RequestError::Unknown;
     }
     RequestError::Refused(Str::new_static("answer is too large"))
@@ -251,7 +255,8 @@ fn too_large(answer: &Answer) -> RequestError {
 
 /// Encodes an answer for an agent of format `reader`.
 pub(super) fn encode_answer(mut answer: Answer, reader: u8) -> Bytes {
-    if answer.as_ref().is_ok_and(|response| value_bytes(response) >= FRAME_BYTES_MAX) {
+    let value_bytes = answer.as_ref().map_or(0, value_bytes);
+    if value_bytes >= FRAME_BYTES_MAX {
         return encode_answer(Err(too_large(&answer)), reader);
     }
     let restrict = |answer: &mut Answer| {
@@ -266,7 +271,8 @@ pub(super) fn encode_answer(mut answer: Answer, reader: u8) -> Bytes {
     if reader < types::format::FORMAT {
         restrict(&mut answer);
     }
-    let mut encoded = codec::encode(&answer);
+    // A buffer that grows leaves twice its size to the allocator.
+    let mut encoded = codec::encode_sized(value_bytes + value_bytes / 8, &answer);
     if encoded.as_ref().is_ok_and(|bytes| of_message(bytes) >= TAGGED) {
         restrict(&mut answer);
         encoded = codec::encode_for(reader, &answer);

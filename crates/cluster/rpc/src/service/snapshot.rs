@@ -13,6 +13,7 @@ use archive::{Configuration, ConfigurationServer, Meta, SnapshotWriter};
 use bytes::Bytes;
 use runtime::BoxFuture;
 use std::{
+    cmp::Reverse,
     collections::HashMap,
     io,
     net::SocketAddr,
@@ -54,6 +55,18 @@ pub(super) struct Snapshots {
     open: parking_lot::Mutex<HashMap<u64, OpenStream>>,
 }
 
+/// The idle stream that a new one of `caller` may replace. Its owner has at least as many, and keeps its only one while others have more.
+fn replaceable(open: &HashMap<u64, OpenStream>, caller: Option<u64>) -> Option<u64> {
+    let count = |caller| open.values().filter(|stream| stream.caller == caller).count();
+    let most = open.values().map(|stream| count(stream.caller)).max()?;
+    let least = count(caller).max(most.min(2));
+    let is_idle = |stream: &OpenStream| {
+        Arc::strong_count(&stream.source) == 1 && stream.last_used.elapsed() >= CROWDED_IDLE_MAX
+    };
+    let idle = open.iter().filter(|(_, stream)| is_idle(stream) && count(stream.caller) >= least);
+    idle.min_by_key(|(id, stream)| (Reverse(count(stream.caller)), stream.last_used, **id)).map(|(id, _)| *id)
+}
+
 impl Snapshots {
     fn put(&self, source: Source) -> Result<u64, RequestError> {
         let mut open = self.open.lock();
@@ -63,11 +76,8 @@ impl Snapshots {
         let has_one = caller.is_some() && open.values().any(|stream| stream.caller == caller);
         let max = OPEN_MAX - usize::from(has_one);
         while open.len() >= max {
-            let unread = open.iter().filter(|(_, stream)| Arc::strong_count(&stream.source) == 1);
-            match unread.map(|(id, stream)| (stream.last_used, *id)).min() {
-                Some((since, id)) if since.elapsed() >= CROWDED_IDLE_MAX => open.remove(&id),
-                _ => return Err(RequestError::Overloaded),
-            };
+            let id = replaceable(&open, caller).ok_or(RequestError::Overloaded)?;
+            open.remove(&id);
         }
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         open.insert(id, OpenStream { source: Arc::new(source), last_used: Instant::now(), caller });
@@ -318,5 +328,9 @@ mod tests {
         assert!(open(3).await.is_ok());
         assert_eq!([snapshots.source(0).is_some(), snapshots.source(1).is_some()], [true, false]);
         drop(reading);
+        // The flood's streams are in use again, and that of the second caller is slow.
+        (0..OPEN_MAX as u64 - 1).for_each(|id| drop(snapshots.source(id)));
+        assert!(open(1).await.is_err() && open(4).await.is_err());
+        assert!(snapshots.source(OPEN_MAX as u64 - 1).is_some());
     }
 }

@@ -1,8 +1,10 @@
 //! The cached answers, within a limit on their number and their bytes.
 //!
-//! Answers that were asked for only once leave first, so a flood of different questions evicts nothing that is in use.
+//! The caller that has added the most gives way, first with the answers that were asked for only once. So a flood of different questions
+//! evicts nothing that others use.
 
 use crate::answers::{AnswerKey, Question};
+use ahash::AHashMap;
 use lru::LruCache;
 use parking_lot::Mutex;
 use rpc::response_bytes;
@@ -12,6 +14,8 @@ use types::query::QueryResponse;
 
 pub(super) struct Entry {
     hash: u64,
+    /// Who asked first.
+    caller: Option<u64>,
     question: Question,
     /// The bytes of the question's filter, which its upkeep copies.
     filter_bytes: usize,
@@ -38,6 +42,8 @@ pub(super) struct Entries {
     asked_once: LruCache<u64, Arc<Entry>>,
     asked_again: LruCache<u64, Arc<Entry>>,
     bytes: usize,
+    /// The sum of [`Self::share`] for each caller.
+    shares: AHashMap<Option<u64>, usize>,
     entries_max: usize,
     bytes_max: usize,
 }
@@ -48,6 +54,7 @@ impl Entries {
             asked_once: LruCache::unbounded(),
             asked_again: LruCache::unbounded(),
             bytes: 0,
+            shares: AHashMap::new(),
             entries_max,
             bytes_max,
         }
@@ -64,7 +71,7 @@ impl Entries {
 
     pub(super) fn insert(
         &mut self,
-        hash: u64,
+        (hash, caller): (u64, Option<u64>),
         key: &AnswerKey<'_>,
         response: Arc<QueryResponse>,
     ) -> Arc<Entry> {
@@ -73,6 +80,7 @@ impl Entries {
         }
         let entry = Arc::new(Entry {
             hash,
+            caller,
             question: key.keep(),
             filter_bytes: key.options.filter.as_deref().map_or(0, str::len),
             current: watch::channel(None).0,
@@ -92,7 +100,7 @@ impl Entries {
 
     pub(super) fn remove(&mut self, entry: &Entry) {
         if let Some(old) = entry.current.send_replace(None) {
-            self.bytes -= old.bytes;
+            self.resize(entry, Some(old.bytes), None);
             self.asked_once.pop(&entry.hash).or_else(|| self.asked_again.pop(&entry.hash));
         }
     }
@@ -100,14 +108,33 @@ impl Entries {
     fn fill(&mut self, entry: &Entry, response: Arc<QueryResponse>) {
         let bytes = response_bytes(&response.result) + entry.filter_bytes;
         let old = entry.current.send_replace(Some(Filled { response, lost: None, bytes }));
-        self.bytes = self.bytes + bytes - old.map_or(0, |old| old.bytes);
+        self.resize(entry, old.map(|old| old.bytes), Some(bytes));
         while self.bytes > self.bytes_max || self.asked_once.len() + self.asked_again.len() > self.entries_max
         {
             // The newest answer gets its chance to be asked for again, at the cost of the oldest.
-            let is_other = |(_, other): &(&u64, &Arc<Entry>)| other.hash != entry.hash;
-            let oldest = self.asked_once.iter().rev().chain(self.asked_again.iter().rev()).find(is_other);
-            let Some(oldest) = oldest.map(|(_, oldest)| oldest.clone()) else { break };
+            let others = || {
+                let by_age = self.asked_once.iter().rev().chain(self.asked_again.iter().rev());
+                by_age.map(|(_, other)| other).filter(|other| other.hash != entry.hash)
+            };
+            let most = self.shares.values().max();
+            let oldest =
+                others().find(|other| self.shares.get(&other.caller) == most).or_else(|| others().next());
+            let Some(oldest) = oldest.cloned() else { break };
             self.remove(&oldest);
+        }
+    }
+
+    /// What an answer of `bytes` takes of the limit that it presses on most, in bytes.
+    fn share(&self, bytes: Option<usize>) -> usize {
+        bytes.map_or(0, |bytes| bytes.max(self.bytes_max / self.entries_max.max(1)).min(u32::MAX as usize))
+    }
+
+    /// Accounts for an answer that had `old` bytes and has `new` ones. `None` stands for no answer.
+    fn resize(&mut self, entry: &Entry, old: Option<usize>, new: Option<usize>) {
+        self.bytes = self.bytes + new.unwrap_or(0) - old.unwrap_or(0);
+        let share = self.shares.remove(&entry.caller).unwrap_or(0) + self.share(new) - self.share(old);
+        if share > 0 {
+            self.shares.insert(entry.caller, share);
         }
     }
 }
@@ -127,14 +154,21 @@ mod tests {
             Arc::new(QueryResponse { meta: QueryMeta::default(), result })
         };
         let mut entries = Entries::new(100, 1000);
-        let used = entries.insert(0, &key, answer(100));
+        let used = entries.insert((0, None), &key, answer(100));
         entries.find(0, &key).unwrap();
-        let flood: Vec<_> = (1..=50).map(|hash| entries.insert(hash, &key, answer(100))).collect();
+        let flood: Vec<_> = (1..=50).map(|hash| entries.insert((hash, None), &key, answer(100))).collect();
         let kept = || flood.iter().filter(|entry| entry.current.borrow().is_some()).count();
         assert_eq!((kept(), entries.bytes), (9, 1000));
         entries.update(&flood[0], answer(100));
         entries.update(&used, answer(500));
         assert_eq!((kept(), entries.bytes), (5, 1000));
         assert!(entries.find(0, &key).is_some() && entries.find(1, &key).is_none());
+
+        entries.update(&used, answer(100));
+        for hash in 100..200 {
+            entries.insert((hash, Some(1)), &key, answer(100));
+            entries.find(hash, &key).unwrap();
+        }
+        assert!(entries.find(0, &key).is_some(), "a flood that asks twice evicts its own answers");
     }
 }

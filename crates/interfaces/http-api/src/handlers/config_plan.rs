@@ -98,6 +98,8 @@ pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
 async fn admit() -> Result<SemaphorePermit<'static>, HttpError> {
     current::prepare(PLACE_BYTES, || None::<()>).await?;
     current::keep(PLACE_BYTES)?;
+    // The plans that wait must not take the room of the few that run.
+    current::exempt();
     RUNNING.acquire().await.map_err(|error| HttpError::internal(error.to_string()))
 }
 

@@ -1,6 +1,6 @@
 //! The handler for transactions, `PUT /v1/txn`.
 
-use super::common::ReplyFuture;
+use super::common::{ReplyFuture, plain_options};
 use crate::{
     context::Ctx,
     error::{HttpError, bounded},
@@ -47,6 +47,11 @@ fn values_fit(ctx: &Ctx<'_>, ops: &[TxnOp]) -> Result<(), HttpError> {
 }
 
 async fn write(ctx: &Ctx<'_>, ops: Vec<TxnOp>) -> Result<Reply, HttpError> {
+    let datacenter = ctx.datacenter();
+    let is_forwarded = || ctx.server.query.forwards(&plain_options(ctx, datacenter.clone()));
+    let lists = ops.iter().any(|op| matches!(op, TxnOp::Kv { verb: KvVerb::GetTree, .. }));
+    let _admitted =
+        if lists && is_forwarded() { current::admit_forwarded(datacenter.as_deref()).await? } else { None };
     // Once it is written, its response cannot be refused.
     if ops
         .iter()
@@ -54,7 +59,6 @@ async fn write(ctx: &Ctx<'_>, ops: Vec<TxnOp>) -> Result<Reply, HttpError> {
     {
         current::prepare(LARGE_BYTES, || None::<()>).await?;
     }
-    let datacenter = ctx.datacenter();
     // The command includes the target datacenter's name, because node rows store it.
     let home = datacenter.clone().unwrap_or_else(|| ctx.config.datacenter.clone());
     let command = Command::Txn { datacenter: home.into(), ops };
@@ -96,7 +100,8 @@ fn show(mut answer: TxnAnswer, meta: Option<&QueryMeta>) -> Reply {
             *message = short.into();
         }
     }
-    let mut out = Vec::new();
+    // A buffer that grows leaves twice its size to the allocator.
+    let mut out = Vec::with_capacity(rpc::results_bytes(&answer.results));
     api::encode::txn_answer(&mut out, &answer, meta);
     let status = if answer.errors.is_empty() { StatusCode::OK } else { StatusCode::CONFLICT };
     let reply = Reply::json(out).status(status);
