@@ -39,6 +39,7 @@ pub struct Agent {
     /// `None` on a client agent.
     pub(crate) peerings: Option<Arc<peering_driver::Peerings>>,
     pub(crate) service: Arc<Service>,
+    pub(crate) streams: rpc::Streams,
     pub(crate) local: LocalState,
     /// Leaf certificates of services.
     pub(crate) leaves: Arc<Leaves>,
@@ -73,6 +74,11 @@ impl Agent {
     /// Returns the RPC service, which implements `Reader` and `Writer` for this agent.
     pub fn service(&self) -> &Arc<Service> {
         &self.service
+    }
+
+    /// The reader and writer of the agent's interfaces.
+    pub fn streams(&self) -> &rpc::Streams {
+        &self.streams
     }
 
     /// The agent's local services and checks.

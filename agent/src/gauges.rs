@@ -32,6 +32,9 @@ pub(crate) struct Gauges {
     base: Arc<Base>,
     gossip: GossipPools,
     service: Arc<Service>,
+    streams: rpc::Streams,
+    /// The number of streams, and their bytes.
+    followed: [Gauge; 2],
     members: Gauge,
     costly: Gauge,
     held: Gauge,
@@ -81,7 +84,7 @@ impl Gauges {
         gossip: &GossipPools,
         server: Option<&Server>,
         datacenters: &Arc<Datacenters>,
-        service: &Arc<Service>,
+        requests: &crate::requests::Requests,
     ) -> Self {
         let (metrics, datacenter) = (&base.metrics, &*base.config.load().node.datacenter.clone());
         metrics.gauge("version", &[("version", types::API_LEVEL), ("pre_release", "")]).set(1.0);
@@ -122,7 +125,9 @@ impl Gauges {
             server,
             base: base.clone(),
             gossip: gossip.clone(),
-            service: service.clone(),
+            service: requests.service.clone(),
+            streams: requests.streams.clone(),
+            followed: ["client.streams", "client.streams.held"].map(gauge),
         }
     }
 
@@ -130,6 +135,9 @@ impl Gauges {
     pub(crate) fn sample(&self) {
         let members = self.gossip.members.all();
         self.members.set(members.len() as f64);
+        let followed = self.streams.levels();
+        self.followed[0].set(followed.streams as f64);
+        self.followed[1].set(followed.bytes as f64);
         let load = self.service.governor().levels();
         self.costly.set(load.costly as f64);
         self.held.set(load.held_bytes as f64);

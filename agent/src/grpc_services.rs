@@ -17,6 +17,7 @@ use types::member::{Member, MemberStatus};
 /// The agent components that back the public services.
 pub(crate) struct Backends<'a> {
     pub(crate) service: &'a Arc<Service>,
+    pub(crate) streams: &'a rpc::Streams,
     pub(crate) members: &'a Members,
     /// `None` on a client agent.
     pub(crate) server: Option<&'a Server>,
@@ -26,7 +27,7 @@ pub(crate) struct Backends<'a> {
 }
 
 pub(crate) fn add(router: Router, base: &Base, backends: Backends<'_>) -> Router {
-    let Backends { service, members, server, peerings, dns } = backends;
+    let Backends { service, members, server, peerings, dns, .. } = backends;
     let router = grpc_api::with_dns(router, dns);
     let Some(server) = server else { return router };
     let config = base.config.load();

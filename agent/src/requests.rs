@@ -2,7 +2,7 @@
 
 use crate::{base::Base, connections::Connections, convert, metering, server::Server};
 use authority::CertificateAuthority;
-use rpc::{Reader, Readiness, Renewals, ServerSide, Service, Sinks, Writer};
+use rpc::{Reader, Readiness, Renewals, ServerSide, Service, Sinks, Streams, Writer};
 use runtime::Listener;
 use std::sync::Arc;
 use tls::Lane;
@@ -10,7 +10,8 @@ use tls::Lane;
 /// Access to the replicated state, whether local or on a remote server.
 pub(crate) struct Requests {
     pub(crate) service: Arc<Service>,
-    /// The reader for the agent's interfaces. On a client agent it also records RPC metrics.
+    pub(crate) streams: Streams,
+    /// The reader for the agent's interfaces, which is `streams`.
     pub(crate) query: Arc<dyn Reader>,
     pub(crate) submit: Arc<dyn Writer>,
     /// The certificate authority; `None` on a client agent.
@@ -65,7 +66,10 @@ impl Requests {
         service.set_replication_token(base.tokens.replication());
         base.tasks.spawn("server health", service.clone().check_servers(base.tasks.shutdown().clone()));
         base.tasks.spawn_cancellable("overload", service.clone().supervise());
-        let (query, submit) = metering::ports(&service, config.server, &base.metrics);
+        let ports = metering::ports(&service, config.server, &base.metrics);
+        let streams =
+            Streams::new(service.clone(), ports, base.tasks.requests(), config.rpc.use_streaming_backend);
+        let (query, submit) = (Arc::new(streams.clone()), Arc::new(streams.clone()));
         if let Some(listener) = listener {
             let limits = rpc::server::PortLimits {
                 handshake_timeout: config.rpc.handshake_timeout,
@@ -89,6 +93,6 @@ impl Requests {
                 federation::follow::follow(dialer.clone(), Arc::new(service.as_server()), &base.tasks);
             }
         }
-        Self { service, query, submit, authority, renewals, readiness }
+        Self { service, streams, query, submit, authority, renewals, readiness }
     }
 }

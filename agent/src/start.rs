@@ -111,7 +111,7 @@ impl Agent {
                 &gossip,
                 server.as_ref(),
                 &connections.datacenters,
-                &service,
+                &requests,
             )),
             api_meter: ApiMeter::new(&base.metrics, server.is_some()),
             events: Arc::<Events>::default(),
@@ -119,6 +119,7 @@ impl Agent {
             server,
             peerings,
             service,
+            streams: requests.streams.clone(),
             local,
             leaves,
             strict,
@@ -138,6 +139,7 @@ impl Agent {
         let _ = agent.http.set(http);
         let backends = grpc_services::Backends {
             service: &agent.service,
+            streams: &agent.streams,
             members: &agent.gossip.members,
             server: agent.server.as_ref(),
             peerings: agent.peerings.as_ref(),

@@ -6,7 +6,7 @@ use crate::{
     figure::{Figure, less, median, more},
     http, load,
     options::Options,
-    targets::{leader_with, registration, timed},
+    scenario::{leader_with, registration, timed},
     turns,
 };
 use anyhow::{Result, ensure};

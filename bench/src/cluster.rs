@@ -19,6 +19,8 @@ pub struct Agent {
     pub http: SocketAddr,
     /// DNS address.
     pub dns: SocketAddr,
+    /// The address of a server's RPC port.
+    pub rpc: SocketAddr,
     /// LAN gossip address.
     pub lan: SocketAddr,
     /// The gRPC address. The agent listens on it only if it was started with `Plan::grpc`.
@@ -110,6 +112,7 @@ impl Agent {
             child,
             http: addr(p[0])?,
             dns: addr(p[1])?,
+            rpc: addr(p[2])?,
             lan: addr(p[3])?,
             grpc: addr(p[5])?,
             dir,

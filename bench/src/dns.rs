@@ -46,6 +46,17 @@ pub fn answers(to: SocketAddr, name: &str) -> Result<u16> {
 
 /// Sends queries for the duration `length`. Every response must have the code `rcode`.
 pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) -> Result<Measured> {
+    run_over(to, &[name], qtype, rcode, length)
+}
+
+/// The same for several names in turn.
+pub fn run_over(
+    to: SocketAddr,
+    names: &[impl AsRef<str>],
+    qtype: u16,
+    rcode: u8,
+    length: Duration,
+) -> Result<Measured> {
     let mut sockets = Vec::new();
     for _ in 0..SOCKETS {
         let s = UdpSocket::bind("127.0.0.1:0")?;
@@ -53,10 +64,15 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
         s.set_nonblocking(true)?;
         sockets.push(s);
     }
-    let packets: Vec<Vec<u8>> = (0..SOCKETS * OUTSTANDING).map(|i| question(i as u16, name, qtype)).collect();
-    let send = |id: usize, now| sockets[id / OUTSTANDING].send(&packets[id]).map(|_| Some(now));
+    let mut packets: Vec<Vec<u8>> = names.iter().map(|name| question(0, name.as_ref(), qtype)).collect();
+    let mut next = 0;
+    let mut send = |id: usize, now| {
+        next = (next + 1) % packets.len();
+        packets[next][..2].copy_from_slice(&(id as u16).to_be_bytes());
+        sockets[id / OUTSTANDING].send(&packets[next]).map(|_| Some(now))
+    };
     // The send time of each outstanding query.
-    let mut sent: Vec<Option<Duration>> = vec![None; packets.len()];
+    let mut sent: Vec<Option<Duration>> = vec![None; SOCKETS * OUTSTANDING];
     let mut latencies = Vec::with_capacity(1 << 21);
     let mut bytes = 0;
     let mut buf = [0; 4096];
@@ -93,8 +109,8 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
                     Err(e) => return Err(e.into()),
                 };
                 let id = usize::from(u16::from_be_bytes([buf[0], buf[1]]));
-                if n < 12 || id >= packets.len() || buf[3] & 0x0f != rcode {
-                    bail!("unexpected answer to {name}: {:?}", &buf[..n.min(12)]);
+                if n < 12 || id >= sent.len() || buf[3] & 0x0f != rcode {
+                    bail!("unexpected answer: {:?}", &buf[..n.min(12)]);
                 }
                 let (Some(at), now) = (sent[id], clock.elapsed()) else { continue };
                 latencies.push(u32::try_from((now - at).as_micros()).unwrap_or(u32::MAX));

@@ -13,10 +13,12 @@
 
 mod access;
 mod changes;
+mod client;
 mod cluster;
 mod counts;
 mod cpu;
 mod crowd;
+mod deployment;
 mod disk;
 mod dns;
 mod etcd;
@@ -36,6 +38,7 @@ mod proxy;
 mod reads;
 mod report;
 mod scale;
+mod scenario;
 mod targets;
 mod turns;
 mod wake;

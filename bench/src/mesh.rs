@@ -6,7 +6,7 @@ use crate::{
     figure::{Figure, less, median},
     http,
     options::Options,
-    targets::timed,
+    scenario::timed,
     turns,
     watchers::settle_below,
 };

@@ -6,7 +6,7 @@ use crate::{
     http,
     load::{self, Shape},
     options::Options,
-    targets::{leader, measure},
+    scenario::{leader, measure},
 };
 use anyhow::Result;
 use rand::{Rng, SeedableRng, rngs::SmallRng};

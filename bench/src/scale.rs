@@ -7,7 +7,7 @@ use crate::{
     http,
     load::{self, Shape, figures},
     options::Options,
-    targets::{leader, timed},
+    scenario::{leader, timed},
     turns,
     watchers::Watchers,
 };

@@ -2,14 +2,17 @@
 
 use crate::{
     access::{self, Read},
-    cluster::{Agent, Plan, cpu_of, servers},
+    client::{self, Through},
+    cluster::{Agent, Plan, servers},
     counts, cpu, disk, dns,
     figure::{Figure, less, more},
     http,
-    load::{self, Measured, figures},
+    load::{self, figures},
     mesh,
     options::Options,
-    peering, reads, scale, turns, wake,
+    peering, reads, scale,
+    scenario::{leader, measure, registration, timed},
+    turns, wake,
 };
 use anyhow::{Result, ensure};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -214,6 +217,84 @@ pub const ALL: &[Target] = &[
         run: |p, o| dns_of(p, o, 3, "none.service.consul", 1, 3),
     },
     Target {
+        id: "CLIENT dns10",
+        what: "DNS A of 10 instances, through a client agent",
+        first: "half of a server",
+        run: |p, o| client::lookups(p, o, 10),
+    },
+    Target {
+        id: "CLIENT dns1000",
+        what: "DNS A of 1,000 instances, through a client agent",
+        first: "half of a server",
+        run: |p, o| client::lookups(p, o, 1000),
+    },
+    Target {
+        id: "CLIENT nx",
+        what: "DNS A of 2,000 names that do not exist, through a client agent",
+        first: "half of a server",
+        run: client::missing,
+    },
+    Target {
+        id: "CLIENT health",
+        what: "health service of 1,000 instances, 16 connections, through a client agent",
+        first: "half of a server",
+        run: |p, o| client::health(p, o, 1000, ""),
+    },
+    Target {
+        id: "CLIENT stale",
+        what: "stale health service of 10 instances, 16 connections, through a client agent",
+        first: "half of a server",
+        run: |p, o| client::health(p, o, 10, "&stale"),
+    },
+    Target {
+        id: "CLIENT wake",
+        what: "one of 1,000 instances changes, 100 watchers, through a client agent",
+        first: "10x",
+        run: |p, _| turns::exclusive(|| client::changes(p, 100, 5)),
+    },
+    Target {
+        id: "CLIENT bytes",
+        what: "20 changes of 1,000 instances, 5 watchers, through a client agent",
+        first: "0.5x",
+        run: |p, _| turns::exclusive(|| client::changes(p, 5, 20)),
+    },
+    Target {
+        id: "CLIENT get",
+        what: "KV GET, 64 connections, through a client agent",
+        first: "5x",
+        run: |p, o| client::reads(p, o, 64, Through::Follower),
+    },
+    Target {
+        id: "CLIENT one",
+        what: "KV GET, 1 connection, through a client agent",
+        first: "–",
+        run: |p, o| client::reads(p, o, 1, Through::Follower),
+    },
+    Target {
+        id: "CLIENT leader",
+        what: "KV GET, 1 connection, to the leader, through a client agent",
+        first: "–",
+        run: |p, o| client::reads(p, o, 1, Through::Leader),
+    },
+    Target {
+        id: "CLIENT put",
+        what: "KV PUT, 64 connections, through a client agent",
+        first: "5x",
+        run: client::writes,
+    },
+    Target {
+        id: "DEPLOY 10",
+        what: "200 agents resolve and watch 20 services of 10 instances",
+        first: "the same at both sizes",
+        run: |p, _| turns::exclusive(|| crate::deployment::run(p, 10)),
+    },
+    Target {
+        id: "DEPLOY 100",
+        what: "200 agents resolve and watch 20 services of 100 instances",
+        first: "the same at both sizes",
+        run: |p, _| turns::exclusive(|| crate::deployment::run(p, 100)),
+    },
+    Target {
         id: "T10",
         what: "start of one server until a write is answered",
         first: "<= 0.3 s",
@@ -366,42 +447,6 @@ pub const ALL: &[Target] = &[
     },
 ];
 
-/// Runs `load` once for timing, and again for the per-operation counters. Returns the result of the timed run and all measurements.
-pub fn measure(
-    agents: &[Agent],
-    o: &Options,
-    mut load: impl FnMut(Duration) -> Result<Measured>,
-) -> Result<(Measured, Vec<Figure>)> {
-    let (m, cpu) = timed(agents, || load(Duration::from_secs(o.seconds)))?;
-    let mut out = figures(&m, cpu);
-    out.extend(counts::per_operation(agents, |length| Ok(load(length)?.count))?);
-    Ok((m, out))
-}
-
-/// Runs `load`, and also returns the agents' CPU time. When two builds are compared, their loads take turns (see [`turns`]).
-pub fn timed<T>(agents: &[Agent], load: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> {
-    turns::timed(agents.iter().map(Agent::pid).collect(), || {
-        let before = cpu_of(agents)?;
-        Ok((load()?, cpu_of(agents)? - before))
-    })
-}
-
-/// Returns the index of the leader.
-pub fn leader(agents: &[Agent]) -> Result<usize> {
-    leader_with(agents, "")
-}
-
-/// Returns the index of the leader, using an ACL token.
-pub fn leader_with(agents: &[Agent], token: &str) -> Result<usize> {
-    for (i, a) in agents.iter().enumerate() {
-        let info = http::json(a.http, &format!("/v1/agent/self?token={token}"))?;
-        if info["Stats"]["consul"]["leader"] == "true" {
-            return Ok(i);
-        }
-    }
-    anyhow::bail!("no leader")
-}
-
 fn kv_get(program: &Path, o: &Options, query: &'static str, connections: usize) -> Result<Vec<Figure>> {
     let agents = servers(program, 1, 1)?;
     load::run(agents[0].http, 64, Duration::from_secs(60), 10_000, |i| {
@@ -428,16 +473,6 @@ fn kv_put(program: &Path, o: &Options, n: u32, connections: usize) -> Result<Vec
         out.extend([less("fdatasync us", sync), less("p50 us above one fdatasync", m.p50_us - sync)]);
     }
     Ok(out)
-}
-
-/// A request that registers a new node with an instance of a service and its check.
-pub fn registration(i: u64, service: &str) -> Vec<u8> {
-    let body = json!({
-        "Node": format!("node-{i}"), "Address": format!("10.{}.{}.{}", i >> 16 & 255, i >> 8 & 255, i & 255),
-        "Service": {"ID": format!("{service}-{i}"), "Service": service, "Port": 8080, "Tags": ["v1", "primary"], "Meta": {"version": "1"}},
-        "Check": {"CheckID": format!("{service}-{i}"), "Name": "health", "Status": "passing", "ServiceID": format!("{service}-{i}")}
-    });
-    http::request("PUT", "/v1/catalog/register", body.to_string().as_bytes())
 }
 
 fn register(program: &Path, o: &Options, n: u32) -> Result<Vec<Figure>> {

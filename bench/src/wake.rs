@@ -6,7 +6,7 @@ use crate::{
     figure::{Figure, less, more},
     http, load,
     options::Options,
-    targets::{registration, timed},
+    scenario::{registration, timed},
     turns::Clock,
     watchers::{Watchers, settle},
 };

@@ -24,17 +24,22 @@ pub struct Watchers {
 
 impl Watchers {
     /// Opens `n` connections that request `path(i)`, and waits until the agent is idle, which means that all queries are parked.
-    pub fn open(agent: &Agent, n: usize, mut path: impl FnMut(usize) -> String) -> Result<Self> {
+    pub fn open(agent: &Agent, n: usize, path: impl FnMut(usize) -> String) -> Result<Self> {
+        Self::open_at(&vec![agent; n], path)
+    }
+
+    /// The same with one connection to each of `agents`. It waits for the last of them.
+    pub fn open_at(agents: &[&Agent], mut path: impl FnMut(usize) -> String) -> Result<Self> {
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-        let mut conns = Vec::with_capacity(n);
-        for i in 0..n {
+        let mut conns = Vec::with_capacity(agents.len());
+        for (i, agent) in agents.iter().enumerate() {
             let mut stream = TcpStream::connect(agent.http)?;
             stream.write_all(&http::request("GET", &path(i), b""))?;
             stream.set_nonblocking(true)?;
             epoll::add(&poll, &stream, epoll::EventData::new_u64(i as u64), epoll::EventFlags::IN)?;
             conns.push((stream, vec![]));
         }
-        settle(agent)?;
+        agents.last().copied().map_or(Ok(()), settle)?;
         let mut this = Self { poll, conns, next: None };
         ensure!(this.take(Duration::ZERO)? == 0, "a blocking query returned immediately");
         Ok(this)

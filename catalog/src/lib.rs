@@ -56,7 +56,7 @@ pub use draft::Draft;
 pub use export_resources::writes_exports;
 pub use query::{
     all_namespaces::spans_namespaces, difference::InstanceChanges, lists_service_names, run_query,
-    run_services_filtered, sort_near,
+    run_services_filtered, select_instances, sort_near,
 };
 pub use revised::{RevisedFailures, Revision};
 pub use scope::Scope;

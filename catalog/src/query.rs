@@ -15,7 +15,7 @@ use types::{
 };
 
 pub use near::sort_near;
-pub use services::{lists_service_names, run_services_filtered};
+pub use services::{lists_service_names, run_services_filtered, select_instances};
 
 /// Answers `query` from one version of the state, keeping rows whose node has all of `node_meta`; with it the index of the
 /// result, at least 1.

@@ -173,7 +173,7 @@ impl Application {
     }
 
     async fn submit(&self, agent: &Agent, command: Command) -> Result<(u64, CommandResponse), RequestError> {
-        let result = agent.service().submit(Some(PRIMARY), &self.world.token(), command).await;
+        let result = agent.streams().submit(Some(PRIMARY), &self.world.token(), command).await;
         match &result {
             Err(error) if error.outcome() != Outcome::NotApplied => {
                 self.world.journal.mark(Mark::UnknownOutcome);
@@ -236,20 +236,37 @@ impl Application {
             max_wait: is_blocking.then(|| Duration::from_millis(300)),
             ..self.options(PRIMARY)
         };
-        let query = Query::KvGet { tenancy: Tenancy::default(), key: Str::new(REGISTER) };
-        let Ok(answer) = agent.service().query(query, options).await else { return };
+        // A client agent answers a listing from its stream.
+        let (tenancy, key) = (Tenancy::default(), Str::new(REGISTER));
+        let query = if self.sequence.is_multiple_of(2) {
+            Query::KvGet { tenancy, key }
+        } else {
+            Query::KvList { tenancy, prefix: key }
+        };
+        let Ok(answer) = agent.streams().query(query, options).await else { return };
+        let entry = match answer.result {
+            QueryResult::Kv(entry) => entry,
+            QueryResult::KvList(rows) => rows.first().cloned(),
+            other => panic!("no keys: {other:?}"),
+        };
+        let Some(entry) = entry else {
+            return self.record(start, Done::Read { index: 0, value: String::new() });
+        };
         if answer.meta.index < self.seen {
             let Self { number, seen, .. } = self;
             self.world
                 .journal
                 .fail(format!("application {number} saw index {} after {seen}", answer.meta.index));
         }
-        self.seen = answer.meta.index;
-        if let QueryResult::Kv(Some(entry)) = answer.result {
-            let value = String::from_utf8_lossy(&entry.value).into_owned();
-            self.record(start, Done::Read { index: entry.index.modify, value });
-            self.versions.push(entry);
-        }
+        // The index of a listing also rises when tombstones are reaped.
+        self.seen = if self.sequence.is_multiple_of(2) {
+            answer.meta.index
+        } else {
+            self.seen.max(entry.index.modify)
+        };
+        let value = String::from_utf8_lossy(&entry.value).into_owned();
+        self.record(start, Done::Read { index: entry.index.modify, value });
+        self.versions.push(entry);
     }
 
     async fn read_stale(&self, agent: &Agent) {
@@ -260,13 +277,22 @@ impl Application {
         let Some((key, at)) = self.written.iter().rfind(is_old) else { return };
         let (age, options) = (at.elapsed(), self.options(PRIMARY));
         let options = QueryOptions { consistency: Consistency::Stale, max_stale: Some(MAX_STALE), ..options };
-        let query = Query::KvGet { tenancy: Tenancy::default(), key: key.as_str().into() };
-        match agent.service().query(query, options).await.map(|answer| answer.result) {
-            Ok(QueryResult::Kv(None)) => {
+        let tenancy = Tenancy::default();
+        let query = if self.sequence.is_multiple_of(2) {
+            Query::KvGet { tenancy, key: key.as_str().into() }
+        } else {
+            Query::KvKeys { tenancy, prefix: format!("w/{}/", self.number).into(), separator: Str::default() }
+        };
+        let misses = |found: QueryResult| {
+            found == QueryResult::Kv(None)
+                || matches!(found, QueryResult::KvKeys(keys) if !keys.contains(&key.into()))
+        };
+        match agent.streams().query(query, options).await.map(|answer| misses(answer.result)) {
+            Ok(true) => {
                 let name = agent.gossip().local_member().name;
                 self.world.journal.fail(format!("a stale read through {name} misses {key} after {age:?}"));
             }
-            Ok(_) => self.world.journal.mark(Mark::StaleRead),
+            Ok(false) => self.world.journal.mark(Mark::StaleRead),
             Err(_) => {}
         }
     }

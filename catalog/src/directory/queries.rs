@@ -43,6 +43,9 @@ impl Store {
                 services::checks(self, &Scope::new(tenancy, peer), service, node_meta)
             }
             Query::Services { tenancy, peer } => services::names(self, &Scope::new(tenancy, peer), node_meta),
+            Query::ServiceNames { tenancy } => {
+                (self.service_names(tenancy, None), self.newest(&topics::topics_of(query, false)))
+            }
             Query::Nodes { tenancy, peer } => {
                 nodes::read::all(&self.catalog, &Scope::new(tenancy, peer), node_meta)
             }

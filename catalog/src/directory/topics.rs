@@ -119,6 +119,9 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             smallvec![Topic::ServiceRows(Scope::new(tenancy, peer))]
         }
         Query::Services { tenancy, peer } => smallvec![Topic::ServiceNames(Scope::new(tenancy, peer))],
+        Query::ServiceNames { tenancy } => {
+            smallvec![Topic::ServiceNames(Scope::local(tenancy)), groups_of(tenancy)]
+        }
         Query::ServiceNodes { tenancy, peer, service, lookup, .. }
         | Query::ServiceHealth { tenancy, peer, service, lookup, .. } => {
             let scope = Scope::new(tenancy, peer);

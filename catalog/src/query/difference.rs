@@ -105,6 +105,26 @@ impl Store {
         })
     }
 
+    /// The spellings of the local services' names. With `since`, those that are new after that index, and perhaps others.
+    pub fn service_names(&self, tenancy: &Tenancy, since: Option<u64>) -> QueryResult {
+        let is_after = |index: u64| since.is_none_or(|since| index > since);
+        let table =
+            self.catalog.services.get(&Scope::local(tenancy)).filter(|table| is_after(table.names_index));
+        let mut names = BTreeMap::new();
+        for group in
+            table.iter().flat_map(|table| table.groups.values()).filter(|group| is_after(group.index))
+        {
+            let spellings = || group.labels.iter().filter(|(_, tag)| tag.is_none()).map(|(name, _)| name);
+            // Every instance of a new name has been written since, so the first one tells.
+            let is_new =
+                group.instances.get_min().is_some_and(|(_, first)| is_after(first.service.index.modify));
+            if is_new || spellings().nth(1).is_some() {
+                names.extend(spellings().map(|name| (name.clone(), Vec::new())));
+            }
+        }
+        QueryResult::Services(names)
+    }
+
     /// Whether the lookup's result may have included gateway instances at any time after the index `since`.
     fn involves_gateways(&self, group: &GroupId, since: u64) -> bool {
         match group.lookup {

@@ -45,6 +45,11 @@ impl Store {
         self.entries.entry(&tenancy.node_scope(), EntryKind::SamenessGroup, name).filter(|_| !name.is_empty())
     }
 
+    /// Whether a lookup in `tenancy` that finds nothing goes on in other members of a sameness group.
+    pub fn fails_over_by_default(&self, tenancy: &Tenancy) -> bool {
+        View::new(&*self.entries, tenancy).default_group().is_some()
+    }
+
     fn member_queries(&self, lookup: &GroupLookup) -> Vec<Query> {
         let (tenancy, view) = (&lookup.tenancy, View::new(&*self.entries, &lookup.tenancy));
         let members = |group: Option<&ConfigEntry>| group.map(|g| self.members(tenancy, g, &lookup.service));

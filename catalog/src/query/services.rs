@@ -18,7 +18,7 @@ use types::{
     entry::{EntryKey, EntryKind},
     names::fold,
     query::{Query, QueryResult, ServiceLookup},
-    record::{CheckServiceNode, NodeService, ServiceKind, ServiceNode},
+    record::{CheckServiceNode, Node, NodeService, ServiceKind, ServiceNode, status},
 };
 
 /// Which instances of a service are asked for.
@@ -44,9 +44,37 @@ impl Asked<'_> {
         (found, gateways_index(store, self.scope, &fold(self.service)))
     }
     pub fn wants(&self, instance: &Instance) -> bool {
-        has_meta(&instance.node, self.node_meta)
-            && (self.lookup == ServiceLookup::Connect || has_tags(&instance.service, self.tags))
+        is_selected((&instance.node, &instance.service), self.lookup, self.tags, self.node_meta)
     }
+}
+
+fn is_selected(
+    (node, service): (&Arc<Node>, &NodeService),
+    lookup: ServiceLookup,
+    tags: &[Str],
+    node_meta: &[(Str, Str)],
+) -> bool {
+    has_meta(node, node_meta) && (lookup == ServiceLookup::Connect || has_tags(service, tags))
+}
+
+/// Answers a [`Query::ServiceHealth`] or [`Query::ServiceNodes`] from all instances that its lookup finds. `None` for other queries.
+pub fn select_instances(
+    all: &[CheckServiceNode],
+    query: &Query,
+    node_meta: &[(Str, Str)],
+) -> Option<QueryResult> {
+    let (Query::ServiceHealth { lookup, tags, .. } | Query::ServiceNodes { lookup, tags, .. }) = query else {
+        return None;
+    };
+    let rows = all.iter().filter(|row| is_selected((&row.node, &row.service), *lookup, tags, node_meta));
+    Some(if let Query::ServiceHealth { passing_only, .. } = query {
+        let passes = |row: &&CheckServiceNode| row.checks.iter().all(|check| check.status == status::PASSING);
+        QueryResult::ServiceHealth(rows.filter(|row| !passing_only || passes(row)).cloned().collect())
+    } else {
+        QueryResult::ServiceNodes(
+            rows.map(|row| ServiceNode { node: row.node.clone(), service: row.service.clone() }).collect(),
+        )
+    })
 }
 
 /// The instances of services, as far as there are any.

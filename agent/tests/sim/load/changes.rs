@@ -52,7 +52,7 @@ impl Application {
             }
             Rows::ListAgain(gap) => return journal.fail(format!("no rows despite relist: {gap}")),
         };
-        let listing = agent.service().query(query.listing.clone(), options).await;
+        let listing = agent.streams().query(query.listing.clone(), options).await;
         match (listing.ok().filter(|listing| listing.meta.index <= query.since), mark) {
             (Some(listing), _) if listing.result != *rows => {
                 journal.fail(format!("the replica of {query:?} differs from its listing"));

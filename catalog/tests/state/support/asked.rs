@@ -43,6 +43,7 @@ pub fn queries() -> Vec<Query> {
         let (t, peer) = (|| tenancy.clone(), PeerName::default);
         out.push(Query::Nodes { tenancy: t(), peer: peer() });
         out.push(Query::Services { tenancy: t(), peer: peer() });
+        out.push(Query::ServiceNames { tenancy: t() });
         out.push(Query::Coordinates { tenancy: t(), node: None, segment: None });
         out.push(Query::KindHealth { tenancy: t(), kind: ServiceKind::ConnectProxy });
         out.push(Query::Instances { tenancy: t() });

@@ -49,6 +49,7 @@ impl Query {
             self,
             Self::KvList { .. }
                 | Self::KvKeys { .. }
+                | Self::ServiceNames { .. }
                 | Self::ServiceHealth { lookup: ServiceLookup::Plain | ServiceLookup::Connect, .. }
                 | Self::ServiceNodes { lookup: ServiceLookup::Plain | ServiceLookup::Connect, .. }
         )
@@ -220,6 +221,7 @@ impl QueryResult {
             (Self::KvKeys(rows), Self::KvKeys(changed)) => merge(rows, changed, deleted),
             (Self::ServiceNodes(rows), Self::ServiceNodes(changed)) => merge(rows, changed, deleted),
             (Self::ServiceHealth(rows), Self::ServiceHealth(changed)) => merge(rows, changed, deleted),
+            (Self::Services(names), Self::Services(added)) => names.extend(added),
             _ => return Err(MismatchedRows),
         }
         Ok(())

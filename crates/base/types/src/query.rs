@@ -374,6 +374,12 @@ pub enum Query {
     External(ExternalQuery),
     /// The replicated KV prefixes of one namespace, or with `None` of all. Never blocks. Needs format 5, and has no fallback.
     KvReplicas(Option<Tenancy>),
+    /// The names of the local services, as [`QueryResult::Services`] without tags. Its changes have every new name, but no deletions. Needs
+    /// format 6, and has no fallback.
+    ServiceNames {
+        /// Owner.
+        tenancy: Tenancy,
+    },
 }
 
 /// A service lookup in a sameness group.

@@ -3,7 +3,7 @@
 pub use crate::evaluation::Found;
 
 use crate::{
-    evaluation::run,
+    evaluation::{Source, run},
     hub::{Subscription, ViewHub},
 };
 use acl::{Authorizer, Caller, exports, reads};
@@ -51,7 +51,7 @@ pub async fn blocking_query(
     if options.min_index == 0 {
         return Box::pin(async {
             let store = hub.load().clone();
-            run(&store, query, options, &rights(&store)?).await.map(Arc::new)
+            run(Source::Store(&store, &rights(&store)?), query, options).await.map(Arc::new)
         })
         .await;
     }
@@ -206,7 +206,7 @@ pub(crate) fn version(store: &Arc<Store>, topics: &[Topic]) -> u64 {
     topics.iter().map(|t| store.topic_index(t)).max().unwrap_or(0)
 }
 
-fn is_empty(result: &QueryResult) -> bool {
+pub(crate) fn is_empty(result: &QueryResult) -> bool {
     match result {
         QueryResult::Nodes(rows) => rows.is_empty(),
         QueryResult::Services(rows) => rows.is_empty(),

@@ -35,19 +35,27 @@ pub struct Found {
     pub bytes: usize,
 }
 
-/// Runs a query for a caller, with its filter, and sorts the rows by distance if that is asked for.
+/// Where the rows of a query come from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    /// The state, as far as the caller may read it.
+    Store(&'a Store, &'a Caller),
+    /// All that a server has shown the caller of the service or key prefix.
+    Listing(&'a Found),
+}
+
+/// Runs a query with its filter, and sorts the rows of a store by distance if that is asked for.
 pub(crate) async fn run(
-    store: &Store,
+    source: Source<'_>,
     query: &Query,
     options: &QueryOptions,
-    caller: &Caller,
 ) -> Result<Found, RequestError> {
     if is_costly_to_compile(options) {
         current::next_turn().await?;
     } else {
         current::turn_if_costly(0).await?;
     }
-    let mut evaluation = Evaluation::new(store, query, options, caller);
+    let mut evaluation = Evaluation::new(source, query, options);
     loop {
         if let Some(found) = evaluation.run_slice()? {
             return Ok(found);
@@ -66,24 +74,20 @@ fn is_costly_to_compile(options: &QueryOptions) -> bool {
 
 /// The same without waiting. `None` if the query, or encoding its result, is costly.
 pub(crate) fn run_now(
-    store: &Store,
+    source: Source<'_>,
     query: &Query,
     options: &QueryOptions,
-    caller: &Caller,
 ) -> Result<Option<Found>, RequestError> {
     if current::needs_turn() || is_costly_to_compile(options) {
         return Ok(None);
     }
-    Ok(Evaluation::new(store, query, options, caller)
-        .run_slice()?
-        .filter(|found| current::is_prepared(found.bytes)))
+    Ok(Evaluation::new(source, query, options).run_slice()?.filter(|found| current::is_prepared(found.bytes)))
 }
 
 struct Evaluation<'a> {
-    store: &'a Store,
+    source: Source<'a>,
     query: &'a Query,
     options: &'a QueryOptions,
-    caller: &'a Caller,
     filter: Option<RowFilter>,
     /// Whether the filter keeps each row, as far as it has come.
     verdicts: Vec<bool>,
@@ -101,8 +105,8 @@ struct Pass<'a> {
 }
 
 impl<'a> Evaluation<'a> {
-    fn new(store: &'a Store, query: &'a Query, options: &'a QueryOptions, caller: &'a Caller) -> Self {
-        Self { store, query, options, caller, filter: None, verdicts: Vec::new() }
+    fn new(source: Source<'a>, query: &'a Query, options: &'a QueryOptions) -> Self {
+        Self { source, query, options, filter: None, verdicts: Vec::new() }
     }
 
     fn run_slice(&mut self) -> Result<Option<Found>, RequestError> {
@@ -123,54 +127,73 @@ impl<'a> Evaluation<'a> {
 
     /// `None` if the filter has paused before the last row.
     fn attempt(&mut self, should_pause: &mut dyn FnMut() -> bool) -> Result<Option<Found>, RequestError> {
-        let Self { store, query, options, caller, ref mut filter, ref mut verdicts } = *self;
-        if let Query::Txn(read) = query {
+        let Self { source, query, options, ref mut filter, ref mut verdicts } = *self;
+        if let (Source::Store(store, _), Query::Txn(read)) = (source, query) {
             txn_reads::check_overlap(store, &read.0)?;
         }
         let meta = &options.node_meta;
-        let (mut result, index, filtered) = match (options.filter.as_deref(), query) {
-            (None, Query::Changes(query)) => acl::changes::run(store, query, meta, caller, &|_| Ok(()))?,
-            (None, _) => reads::run(store, query, meta, caller)?,
-            (Some(expression), _) => {
+        let (mut result, index, filtered) = match (options.filter.as_deref(), source, query) {
+            (None, Source::Store(store, caller), Query::Changes(query)) => {
+                acl::changes::run(store, query, meta, caller, &|_| Ok(()))?
+            }
+            (None, ..) => source.rows(query, meta)?,
+            (Some(expression), ..) => {
                 let mut pass = Pass { expression, filter, verdicts, rows: 0, should_pause, is_paused: false };
-                let found = pass.run(store, query, meta, caller)?;
+                let found = pass.run(source, query, meta)?;
                 if pass.rows > pass.verdicts.len() {
                     return Ok(None);
                 }
                 found
             }
         };
-        if !options.near.is_empty() {
-            catalog::sort_near(store, query, &options.near, &mut result);
-        }
-        Ok(Some(Found {
-            bytes: response_bytes(&result),
-            result,
-            index,
-            filtered,
-            rights: caller.rights.id(),
-        }))
+        let rights = match source {
+            Source::Store(store, caller) => {
+                if !options.near.is_empty() {
+                    catalog::sort_near(store, query, &options.near, &mut result);
+                }
+                caller.rights.id()
+            }
+            Source::Listing(all) => all.rights,
+        };
+        Ok(Some(Found { bytes: response_bytes(&result), result, index, filtered, rights }))
+    }
+}
+
+impl Source<'_> {
+    /// The rows before any filter expression.
+    fn rows(self, query: &Query, meta: &[(Str, Str)]) -> Result<reads::FilteredResult, RequestError> {
+        let all = match self {
+            Self::Store(store, caller) => return reads::run(store, query, meta, caller),
+            Self::Listing(all) => all,
+        };
+        let selected = if let QueryResult::ServiceHealth(rows) = &all.result {
+            catalog::select_instances(rows, query, meta)
+        } else {
+            None
+        };
+        Ok((selected.unwrap_or_else(|| all.result.clone()), all.index, all.filtered))
     }
 }
 
 impl Pass<'_> {
     fn run(
         &mut self,
-        store: &Store,
+        source: Source<'_>,
         query: &Query,
         meta: &[(Str, Str)],
-        caller: &Caller,
-    ) -> Result<(QueryResult, u64, bool), RequestError> {
-        if let Query::Changes(query) = query {
+    ) -> Result<reads::FilteredResult, RequestError> {
+        if let (Source::Store(store, caller), Query::Changes(query)) = (source, query) {
             let this = RefCell::new(self);
             return acl::changes::run(store, query, meta, caller, &|rows| this.borrow_mut().apply(rows));
         }
-        if catalog::lists_service_names(query) {
+        if let Source::Store(store, caller) = source
+            && catalog::lists_service_names(query)
+        {
             self.compile(&QueryResult::ServiceNodes(Vec::new()))?;
             return Ok(reads::services(store, query, meta, caller, &mut |row| self.keeps(row)));
         }
         // What the caller may not see is taken out first: an expression must not tell of it.
-        let mut found = reads::run(store, query, meta, caller)?;
+        let mut found = source.rows(query, meta)?;
         self.apply(&mut found.0)?;
         Ok(found)
     }

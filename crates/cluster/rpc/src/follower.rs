@@ -1,6 +1,6 @@
 //! A blocking query loop that survives server restarts, snapshot restores and errors.
 
-use crate::{ports, replica::Replica};
+use crate::ports;
 use poll::{Pace, Poller};
 use tokio::time::Instant;
 use types::{
@@ -15,7 +15,6 @@ pub struct Follower {
     query: Query,
     options: QueryOptions,
     poller: Poller,
-    replica: Replica,
     /// The earliest time for the next query.
     due: Option<Instant>,
 }
@@ -34,7 +33,7 @@ impl Follower {
     /// Creates a follower. The index and wait in `options` are ignored, and `seed` drives the backoff jitter.
     pub fn new(query: Query, mut options: QueryOptions, pace: Pace, seed: u64) -> Self {
         options.max_wait = Some(pace.wait);
-        Self { query, options, poller: Poller::new(pace, seed), replica: Replica::default(), due: None }
+        Self { query, options, poller: Poller::new(pace, seed), due: None }
     }
 
     /// Resumes from the index of an earlier response.
@@ -53,7 +52,8 @@ impl Follower {
         }
         let started = Instant::now();
         let options = QueryOptions { min_index: self.poller.after(), ..self.options.clone() };
-        let result = self.replica.query(reader, &self.query, options).await;
+        reader.will_follow(&self.query, &options);
+        let result = reader.query(self.query.clone(), options).await;
         let now = Instant::now();
         let (update, pause) = match result {
             Ok(response) => {

@@ -4,6 +4,7 @@
 //! - [`Reader`]: a read with consistency and optional blocking.
 //! - [`Restore`]: replaces the state through a [`Writer`].
 //! - [`Follower`]: a read whose answer is kept current.
+//! - [`Streams`]: follows the services and key prefixes that an agent is asked for, and answers from them.
 //! - [`Authority`]: what only the leader does, as certificate authority.
 //! - [`ViewHub`]: the published version of the state and those who wait for it to change.
 //! - [`Datacenters`]: the other ones, and whether they answer.
@@ -28,14 +29,15 @@ mod follower;
 pub mod hub;
 mod keepalive;
 mod leader_link;
+mod leader_route;
 pub mod limits;
 mod link;
 pub mod message;
 pub mod pool;
 pub mod ports;
+mod read_points;
 mod readiness;
 mod renewals;
-mod replica;
 pub mod report;
 mod script;
 pub mod server;
@@ -43,6 +45,7 @@ pub mod servers;
 pub mod service;
 mod service_config;
 mod shared;
+mod streams;
 mod transfer;
 pub mod tunnel;
 mod txn_reads;
@@ -59,13 +62,13 @@ pub use hub::ViewHub;
 pub use limits::RateLimits;
 pub use poll::{Pace, Poller};
 pub use pool::Pool;
-pub use ports::{Authority, Reader, ServerTasks, SharedResponse, Version, Writer};
+pub use ports::{Authority, Contact, Reader, ServerTasks, SharedResponse, Version, Writer};
 pub use readiness::Readiness;
 pub use renewals::Renewals;
-pub use replica::Replica;
 pub use script::Script;
 pub use servers::ServerList;
 pub use service::{AsServer, Restore, RestoreError, ServerSide, Service, name_of_query, request_tenancy};
 pub use service_config::ServiceConfig;
+pub use streams::{StreamLevels, Streams};
 pub use tunnel::{Sinks, Tunnel, TunnelSink, Tunnels};
 pub use weight::{response_bytes, results_bytes};

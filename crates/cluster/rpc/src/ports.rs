@@ -8,7 +8,7 @@ use crate::{
 };
 use acl::Permission;
 use runtime::BoxFuture;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use types::{
     RequestError, SecretToken, Str,
     ca::{CaAnswer, CaRequest},
@@ -126,6 +126,9 @@ pub trait Reader: Send + Sync + 'static {
         false
     }
 
+    /// Says that the next read of `query` will be repeated, so that following its changes pays at once.
+    fn will_follow(&self, _query: &Query, _options: &QueryOptions) {}
+
     /// [`Self::query`] without copies of the query or the rows, if the local state answers it; `None` means "use [`Self::query`]".
     fn query_shared<'a>(
         &'a self,
@@ -143,6 +146,20 @@ pub trait Reader: Send + Sync + 'static {
     /// For caches of encoded answers at the edge: what moves whenever the answer of `query` may have changed, valid
     /// under the freshness that `options` ask for, at once and without network; `None` when it cannot be told here.
     fn version_now(&self, query: &Query, options: &QueryOptions) -> Option<Version>;
+
+    /// How fresh the state is from which a stale read with these options would be answered at once.
+    fn contact_now(&self, _options: &QueryOptions) -> Option<Contact> {
+        None
+    }
+}
+
+/// What a stale answer says about its distance from the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Contact {
+    /// As [`QueryMeta::known_leader`].
+    pub known_leader: bool,
+    /// As [`QueryMeta::last_contact`].
+    pub last_contact: Duration,
 }
 
 /// A response whose rows are shared by all who waited for the same change.
@@ -150,6 +167,8 @@ pub trait Reader: Send + Sync + 'static {
 pub struct SharedResponse {
     /// Index and freshness.
     pub meta: QueryMeta,
+    /// The version of exactly these rows, if they have one.
+    pub version: Option<Version>,
     pub(crate) found: Arc<Found>,
 }
 

@@ -4,7 +4,12 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use runtime::RngSeed;
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 use tokio::sync::watch;
 
 /// The delay before a request is retried on a server that it has not tried yet.
@@ -16,6 +21,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(400);
 pub struct ServerList {
     inner: Mutex<Inner>,
     additions: watch::Sender<()>,
+    switches: AtomicU64,
 }
 
 struct Inner {
@@ -32,12 +38,13 @@ impl ServerList {
     pub fn new(seed: RngSeed) -> Self {
         let inner =
             Inner { order: vec![], rng: seed.fork("server list"), told: false, in_use: BTreeMap::new() };
-        Self { inner: Mutex::new(inner), additions: watch::Sender::new(()) }
+        Self { inner: Mutex::new(inner), additions: watch::Sender::new(()), switches: AtomicU64::new(0) }
     }
 
     /// Takes over the servers that are alive now; a new one gets a random place, so that load spreads.
     pub fn set(&self, alive: &[SocketAddr]) {
         let mut inner = self.inner.lock();
+        let first = inner.order.first().copied();
         inner.told = true;
         inner.order.retain(|s| alive.contains(s));
         for server in alive {
@@ -48,6 +55,12 @@ impl ServerList {
                 self.additions.send_replace(());
             }
         }
+        self.switches.fetch_add((inner.order.first() != first.as_ref()).into(), Relaxed);
+    }
+
+    /// Counts how often the server in use has changed or failed. While it stays the same, all requests go over one connection.
+    pub(crate) fn switches(&self) -> u64 {
+        self.switches.load(Relaxed)
     }
 
     /// Notified when a server joins or comes back.
@@ -74,6 +87,7 @@ impl ServerList {
         let mut inner = self.inner.lock();
         if inner.order.first() == Some(&server) {
             inner.order.rotate_left(1);
+            self.switches.fetch_add(1, Relaxed);
         }
     }
 
@@ -95,6 +109,7 @@ impl ServerList {
         let mut inner = self.inner.lock();
         let Some(at) = inner.order.iter().position(|s| *s == better) else { return };
         inner.order.rotate_left(at);
+        self.switches.fetch_add(1, Relaxed);
         if let Some(queries) = inner.in_use.remove(&server) {
             queries.send_replace(());
         }
@@ -107,6 +122,7 @@ impl ServerList {
             let len = inner.order.len();
             let by = inner.rng.random_range(0..len);
             inner.order.rotate_left(by);
+            self.switches.fetch_add((by > 0).into(), Relaxed);
         }
     }
 

@@ -5,6 +5,7 @@ mod as_server;
 mod authorize;
 mod callers;
 mod desk;
+mod direct_writes;
 mod draining;
 mod every_server;
 mod execute;
@@ -33,7 +34,7 @@ mod submitting;
 mod tenancies;
 mod top;
 #[cfg(test)]
-mod world;
+pub(crate) mod world;
 
 use crate::{
     access::{Access, AccessMeter},
@@ -44,10 +45,12 @@ use crate::{
     envelope::{Body, Envelope},
     hub::ViewHub,
     leader_link::LeaderLink,
+    leader_route::LeaderRoute,
     limits::{ClientLimits, RateLimits},
     message::{Response, StatusAnswer},
     pool::Pool,
     ports,
+    read_points::ReadPoints,
     readiness::Readiness,
     renewals::Renewals,
     servers::ServerList,
@@ -62,7 +65,7 @@ pub use resolve_token::request_tenancy;
 pub use restore::{Restore, RestoreError};
 use routing::unexpected;
 use runtime::{BoxFuture, RngSeed, WallClock};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::{sync::watch, time::Instant};
 use types::{
     DatacenterName, RequestError, SecretToken,
@@ -96,9 +99,9 @@ pub struct ServerSide {
 ///
 /// Its public futures are boxed. Each crate that awaits an `async fn` compiles its body again, and proves again that it is `Send`.
 pub struct Service {
-    config: ServiceConfig,
+    pub(crate) config: ServiceConfig,
     server: Option<ServerSide>,
-    servers: Arc<ServerList>,
+    pub(crate) servers: Arc<ServerList>,
     datacenters: Arc<Datacenters>,
     pool: Pool,
     jitter: parking_lot::Mutex<rand_chacha::ChaCha8Rng>,
@@ -113,6 +116,10 @@ pub struct Service {
     /// Notified repeatedly while this server is cut off from its leader.
     doubts: watch::Sender<()>,
     leader_link: LeaderLink,
+    leader_route: LeaderRoute,
+    read_points: ReadPoints,
+    /// For the calls that outlive the read that began them.
+    this: Weak<Self>,
     drain: Drain,
     /// Until then, a server without state holds stale reads instead of forwarding them.
     startup_end: Instant,
@@ -132,8 +139,9 @@ impl Service {
         // A client agent that waits for longer than the hold time tries another server.
         let limits =
             |s: &ServerSide| ClientLimits::new(s.hub.clone(), config.access.enabled, config.hold / 2);
-        let service = Arc::new(Self {
-            client_limits: server.as_ref().map(limits).map(Arc::new),
+        let client_limits = server.as_ref().map(limits).map(Arc::new);
+        let service = Arc::new_cyclic(|this| Self {
+            client_limits,
             access: Access::new(config.access.clone(), &config.datacenter, &config.primary, seed, meter),
             startup_end: Instant::now() + config.hold,
             governor: Governor::new(config.resources, seed.fork("governor").random()),
@@ -149,6 +157,9 @@ impl Service {
             replication: ArcSwap::default(),
             doubts: watch::Sender::default(),
             leader_link: LeaderLink::default(),
+            leader_route: LeaderRoute::default(),
+            read_points: ReadPoints::default(),
+            this: this.clone(),
             drain: Drain::default(),
             learned: resolve_token::Learned::default(),
         });

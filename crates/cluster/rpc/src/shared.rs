@@ -2,7 +2,7 @@
 //!
 //! A change wakes all identical queries together. The first evaluates the query on the new state, and the others reuse its result.
 
-use crate::evaluation::{Found, run};
+use crate::evaluation::{Found, Source, run};
 use acl::Caller;
 use ahash::AHashMap;
 use catalog::Store;
@@ -79,7 +79,7 @@ impl SharedRuns {
         }
         // If this caller goes away or is refused, the next one evaluates the query.
         let evaluate = async || {
-            let found = run(store, query, options, caller).await?;
+            let found = run(Source::Store(store, caller), query, options).await?;
             self.response_bytes.fetch_add(found.bytes, Relaxed);
             Ok(Arc::new(found))
         };

@@ -56,7 +56,17 @@ pub fn response_bytes(result: &QueryResult) -> usize {
     }
 }
 
-/// The same for the results of a transaction.
+/// About how many bytes a decoded `result` takes.
+pub(crate) fn retained_bytes(result: &QueryResult) -> usize {
+    let of_meta = |row: &CheckServiceNode| {
+        let pairs = row.node.meta.iter().flatten().chain(row.service.meta.iter().flatten());
+        pairs.map(|(key, value)| SHORT_BYTES + key.len() + value.len()).sum::<usize>()
+    };
+    response_bytes(result)
+        + if let QueryResult::ServiceHealth(rows) = result { rows.iter().map(of_meta).sum() } else { 0 }
+}
+
+/// The same as [`response_bytes`], for the results of a transaction.
 pub fn results_bytes(results: &[TxnResult]) -> usize {
     results.iter().map(operation).sum()
 }

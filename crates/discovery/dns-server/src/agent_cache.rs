@@ -139,6 +139,13 @@ impl AgentCache {
         is_fresh.then(|| entry.result.clone())
     }
 
+    /// Caches a response that was known without asking, unless its lookup has an entry. That then counts as used.
+    pub(crate) fn keep(&self, lookup: &Lookup, response: &QueryResponse, seed: u64) {
+        if rows(&response.result) > 1 && self.get(lookup, Duration::ZERO).is_none() {
+            self.insert(lookup, response, seed);
+        }
+    }
+
     /// Caches a response and starts watching it for changes. `seed` provides the retry jitter.
     pub(crate) fn insert(&self, lookup: &Lookup, response: &QueryResponse, seed: u64) {
         let (key, stop, now) = (Key::of(lookup), self.tasks.shutdown().child(), Instant::now());

@@ -4,6 +4,7 @@ use dns::{Lookup, Request, View, rtype};
 use lru::LruCache;
 use rpc::Version;
 use std::num::NonZeroUsize;
+use tokio::time::Instant;
 
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 /// The maximum total number of rows in all cached record sets, at about 200 bytes each.
@@ -30,6 +31,7 @@ pub(crate) struct Entry {
     pub lookup: Lookup,
     pub version: Version,
     pub view: View,
+    pub made: Instant,
 }
 
 pub(crate) struct Cache {

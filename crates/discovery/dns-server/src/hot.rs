@@ -13,11 +13,16 @@ use overload::{Name, top::Usage};
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use rpc::{Version, limits::REFUSAL_INTERVAL, name_of_query};
 use std::net::IpAddr;
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// Over TCP, an answer has every record. With this many, it waits for a turn.
 const LARGE_ROWS: usize = 256;
+/// With `use_cache`, how often a name in use is looked up again, so that the cache still has it when the servers are lost.
+const KEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The outcome of handling a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,7 +91,7 @@ impl Hot {
     }
 
     /// Ends a batch, and flushes its counts and latency to the shared metrics. Returns how long it took.
-    pub fn flush_counts(&mut self, transport: Transport) -> std::time::Duration {
+    pub fn flush_counts(&mut self, transport: Transport) -> Duration {
         let n = std::mem::take(&mut self.counts);
         let (c, took) = (&self.shared.counters, self.batch_start.elapsed());
         self.tally.flush(&self.shared.governor, &self.config.token, took);
@@ -174,6 +179,7 @@ impl Hot {
         let key = key(&request);
         let seed = self.rng.next_u64();
         if let Some(entry) = self.cache.get(&key)
+            && (!self.config.use_cache || self.batch_start < entry.made + KEEP_INTERVAL)
             && self.shared.query.version_now(&entry.lookup.query, &entry.lookup.options)
                 == Some(entry.version)
         {
@@ -191,7 +197,7 @@ impl Hot {
                 let Some((lookup, version, view)) = self.look_up(*lookup) else { return Done::Wait };
                 let done = self.write(&request, &view, now, seed, out);
                 if let Some(version) = version.filter(|_| !matches!(view, View::Failed)) {
-                    self.cache.insert(key, Entry { lookup, version, view });
+                    self.cache.insert(key, Entry { lookup, version, view, made: self.batch_start });
                 }
                 done
             }
@@ -209,6 +215,12 @@ impl Hot {
         // Read the version before the rows, so that a concurrent change causes at worst one extra refresh.
         let version = self.shared.query.version_now(&lookup.query, &lookup.options);
         let result = self.shared.query.query_now(&lookup.query, &lookup.options)?;
+        if let Ok(response) = &result
+            && self.config.use_cache
+            && self.shared.query.forwards(&lookup.options)
+        {
+            self.shared.agent_cache.keep(&lookup, response, self.shared.seed());
+        }
         let view = View::new(&lookup, result.map(|r| r.result), &self.shared.zone, &self.config);
         match matches!(view, View::NotFound).then(|| lookup.failover(&self.config)).flatten() {
             Some(failover) => self.look_up(failover),

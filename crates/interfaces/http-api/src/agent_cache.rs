@@ -88,7 +88,9 @@ impl AgentCache {
 
     /// The first answer to a question, which begins its upkeep.
     async fn fill(&self, server: &Arc<Shared>, read: &Read) -> Reply {
-        let response = match server.query.query(read.query.clone(), once(&read.options)).await {
+        let options = once(&read.options);
+        server.query.will_follow(&read.query, &options);
+        let response = match server.query.query(read.query.clone(), options).await {
             Ok(r) => Arc::new(r),
             Err(e) => return read.fail(e),
         };

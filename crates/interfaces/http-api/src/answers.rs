@@ -88,7 +88,7 @@ pub(crate) struct Answer {
     version: Option<Version>,
     pub(crate) meta: QueryMeta,
     body: Arc<Body>,
-    pub(crate) made: Instant,
+    made: Instant,
     /// What its question adds to `Body::held`.
     question_bytes: usize,
 }

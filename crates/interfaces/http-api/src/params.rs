@@ -78,6 +78,9 @@ fn decode(s: &str) -> Result<Cow<'_, str>, BadQuery> {
 /// `text` without its escapes. Bytes that are no UTF-8 stand for characters of Latin-1, as in the clients that send such: with
 /// one replacement for all of them, two keys would be one.
 pub(crate) fn unescape(text: &str) -> Cow<'_, str> {
+    if !text.contains('%') {
+        return Cow::Borrowed(text);
+    }
     match Cow::<[u8]>::from(percent_decode_str(text)) {
         Cow::Borrowed(_) => Cow::Borrowed(text),
         Cow::Owned(bytes) => Cow::Owned(String::from_utf8(bytes).unwrap_or_else(|e| {

@@ -10,7 +10,7 @@ use crate::{
 use bytes::Bytes;
 use http::StatusCode;
 use overload::current;
-use rpc::{Version, response_bytes};
+use rpc::{Contact, Version, response_bytes};
 use service_config::chain::Overrides;
 use std::time::Duration;
 use types::{
@@ -186,9 +186,9 @@ pub(crate) fn begin(server: &Shared, read: &Read, wants_gzip: bool) -> Begun {
     if let Some(version) = version
         && let Some(answer) = server.answers.get(&read.key(version.rights), version)
         && answer.meta.index > read.options.min_index
-        && fresh_meta(read, &answer)
+        && let Some(meta) = current_meta(server, read, answer.meta)
     {
-        return Begun::Done(kept(read, &answer, wants_gzip));
+        return Begun::Done(kept(read, &answer, meta, wants_gzip));
     }
     if read.options.min_index == 0
         && let Some(result) = server.query.query_now(&read.query, &read.options)
@@ -200,21 +200,25 @@ pub(crate) fn begin(server: &Shared, read: &Read, wants_gzip: bool) -> Begun {
 
 /// Asks the servers, waiting as long as the options say.
 pub(crate) async fn ask(server: &Shared, read: &Read, version: Option<Version>, wants_gzip: bool) -> Reply {
+    // After a wait, the version that was current before it says nothing about the answer.
+    let mut version = version.filter(|_| read.options.min_index == 0);
     let result = match server.query.query_shared(&read.query, &read.options) {
-        Some(shared) => match shared.await {
-            Ok(shared) => match already_encoded(server, read, shared.meta, wants_gzip) {
-                Some(reply) => return reply,
-                None if current::is_prepared(shared.bytes()) => Ok(shared.into_owned()),
-                None => {
-                    let encoded = || encoded_meanwhile(server, read, version, shared.meta, wants_gzip);
-                    match Box::pin(current::prepare(shared.bytes(), encoded)).await {
-                        Ok(Some(reply)) => return reply,
-                        prepared => prepared.map(|_| shared.into_owned()),
+        Some(shared) => {
+            match shared.await.inspect(|shared| version = shared.version.filter(|_| read.keep).or(version)) {
+                Ok(shared) => match encoded_meanwhile(server, read, version, shared.meta, wants_gzip) {
+                    Some(reply) => return reply,
+                    None if current::is_prepared(shared.bytes()) => Ok(shared.into_owned()),
+                    None => {
+                        let encoded = || encoded_meanwhile(server, read, version, shared.meta, wants_gzip);
+                        match Box::pin(current::prepare(shared.bytes(), encoded)).await {
+                            Ok(Some(reply)) => return reply,
+                            prepared => prepared.map(|_| shared.into_owned()),
+                        }
                     }
-                }
-            },
-            Err(e) => Err(e),
-        },
+                },
+                Err(e) => Err(e),
+            }
+        }
         None => {
             let result = server.query.query(read.query.clone(), read.options.clone()).await;
             if let Some(reply) =
@@ -228,8 +232,6 @@ pub(crate) async fn ask(server: &Shared, read: &Read, version: Option<Version>, 
             }
         }
     };
-    // After a wait, the version that was current before it says nothing about the answer.
-    let version = version.filter(|_| read.options.min_index == 0);
     finish(server, read, result, version, wants_gzip)
 }
 
@@ -239,10 +241,10 @@ fn already_encoded(server: &Shared, read: &Read, meta: QueryMeta, wants_gzip: bo
         return None;
     }
     let answer = server.answers.get_same(&read.key(meta.rights), meta)?;
-    Some(Reply { meta: read.headers(meta), ..kept(read, &answer, wants_gzip) })
+    Some(kept(read, &answer, meta, wants_gzip))
 }
 
-/// The answer that an identical request has encoded while this one waited for its turn.
+/// The answer that an identical request has encoded while this one waited.
 fn encoded_meanwhile(
     server: &Shared,
     read: &Read,
@@ -255,7 +257,7 @@ fn encoded_meanwhile(
             .answers
             .get(&read.key(meta.rights), version?)
             .filter(|answer| answer.meta.index == meta.index)?;
-        Some(Reply { meta: read.headers(meta), ..kept(read, &answer, wants_gzip) })
+        Some(kept(read, &answer, meta, wants_gzip))
     })
 }
 
@@ -286,16 +288,18 @@ fn finish(
     reply
 }
 
-/// A follower's distance from the leader is part of a stale answer, so a kept one serves only while that is news.
-fn fresh_meta(read: &Read, answer: &crate::answers::Answer) -> bool {
-    read.options.consistency != Consistency::Stale
-        || answer.meta.last_contact.is_zero()
-        || answer.made.elapsed() < Duration::from_millis(50)
+/// The distance from the leader is part of a stale answer, and changes while its rows do not.
+fn current_meta(server: &Shared, read: &Read, meta: QueryMeta) -> Option<QueryMeta> {
+    if read.options.consistency != Consistency::Stale {
+        return Some(meta);
+    }
+    let Contact { known_leader, last_contact } = server.query.contact_now(&read.options)?;
+    Some(QueryMeta { known_leader, last_contact, ..meta })
 }
 
-fn kept(read: &Read, answer: &crate::answers::Answer, wants_gzip: bool) -> Reply {
+fn kept(read: &Read, answer: &crate::answers::Answer, meta: QueryMeta, wants_gzip: bool) -> Reply {
     let mut reply = Reply::json(answer.body().clone());
-    reply.meta = read.headers(answer.meta);
+    reply.meta = read.headers(meta);
     if wants_gzip {
         reply.gzip = answer.gzip();
     }

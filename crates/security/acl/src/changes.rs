@@ -36,6 +36,11 @@ pub fn run(
         ));
     }
     let exports = authorize(store, caller, &query.listing)?;
+    if let Query::ServiceNames { tenancy } = &query.listing
+        && (exports.is_some() || store.fails_over_by_default(tenancy))
+    {
+        return Err(RequestError::Refused("a lookup may find other services than these names".into()));
+    }
     let epoch = epoch(store, caller);
     let read = Read { store, query, node_meta, caller, exports, filter };
     let Visible { rows, modified, filtered } = match query.since {
@@ -43,6 +48,7 @@ pub fn run(
         _ => match read.difference(epoch) {
             Ok(Difference::Keys(tenancy, changes)) => read.keys(tenancy, changes),
             Ok(Difference::Instances(changes)) => read.instances(changes)?,
+            Ok(Difference::Names(added)) => read.names(added)?,
             Err(gap) if query.relist => read.full(Some(gap))?,
             Err(gap) => Visible { rows: Rows::ListAgain(gap), modified: 0, filtered: false },
         },
@@ -73,6 +79,7 @@ struct Read<'a> {
 enum Difference<'a> {
     Keys(&'a Tenancy, KeyChanges),
     Instances(InstanceChanges),
+    Names(QueryResult),
 }
 
 struct Visible {
@@ -104,6 +111,8 @@ impl Read<'_> {
         }
         if let Query::KvList { tenancy, prefix } | Query::KvKeys { tenancy, prefix, .. } = listing {
             Ok(Difference::Keys(tenancy, self.store.key_changes(tenancy, prefix, *since)?))
+        } else if let Query::ServiceNames { tenancy } = listing {
+            Ok(Difference::Names(self.store.service_names(tenancy, Some(*since))))
         } else {
             self.store.instance_changes(listing, self.node_meta, *since).map(Difference::Instances)
         }
@@ -131,6 +140,13 @@ impl Read<'_> {
         };
         let deleted = deleted.into_iter().map(RowId::Key).collect();
         Visible { rows: Rows::Delta { changed, deleted }, modified, filtered }
+    }
+
+    fn names(&self, mut changed: QueryResult) -> Result<Visible, RequestError> {
+        let filtered = keep(self.store, self.caller, self.exports, &self.query.listing, &mut changed)?;
+        let is_news = matches!(&changed, QueryResult::Services(added) if !added.is_empty());
+        let modified = if is_news { self.store.row_index() } else { 0 };
+        Ok(Visible { rows: Rows::Delta { changed, deleted: Vec::new() }, modified, filtered })
     }
 
     /// Filters instance changes for the caller. An instance that leaves the caller's listing for any reason is reported as deleted.

@@ -45,9 +45,10 @@ fn reads_elsewhere(query: &Query, home: &str) -> bool {
         | Query::ServiceHealth { tenancy, peer, .. }
         | Query::ServiceChecks { tenancy, peer, .. }
         | Query::VirtualIp { tenancy, peer, .. } => peer.is_local() && tenancy.partition() != home,
-        Query::KindHealth { tenancy, .. } | Query::Instances { tenancy } | Query::Chain { tenancy, .. } => {
-            tenancy.partition() != home
-        }
+        Query::KindHealth { tenancy, .. }
+        | Query::Instances { tenancy }
+        | Query::ServiceNames { tenancy }
+        | Query::Chain { tenancy, .. } => tenancy.partition() != home,
         // A mesh gateway lists partitions to find the ones to route to.
         Query::Partitions { .. } | Query::PartitionDetails { .. } => true,
         // These queries can fail over to other partitions.

@@ -142,6 +142,7 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         | Query::ServiceHealth { .. }
         | Query::Nodes { .. }
         | Query::Services { .. }
+        | Query::ServiceNames { .. }
         | Query::ServiceNodes { .. }
         | Query::NodeServices { .. }
         | Query::NodeChecks { .. }
@@ -363,6 +364,13 @@ pub(crate) fn keep(
             let sees = instance_filter(caller, exports, query);
             retain(&mut found.nodes, |r| sees(&r.node, &r.service))
         }
+        QueryResult::Services(names) => {
+            // Other listings of names are filtered while they are made.
+            let Query::ServiceNames { tenancy } = query else { return Ok(false) };
+            let before = names.len();
+            names.retain(|name, _| caller.may(Resource::Service, Level::Read, tenancy, name));
+            names.len() < before
+        }
         QueryResult::KvReplicas(rows) => {
             retain(rows, |row| kv_prefixes::sees_prefix(caller, &row.tenancy, &row.prefix))
         }
@@ -385,7 +393,6 @@ pub(crate) fn keep(
         | QueryResult::Tenancies { .. }
         | QueryResult::ExportResources(_)
         | QueryResult::External(_)
-        | QueryResult::Services(_)
         | QueryResult::Kv(_)
         | QueryResult::KvKeys(_)
         | QueryResult::CaRoots(_)

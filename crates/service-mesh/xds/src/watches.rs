@@ -4,7 +4,7 @@ use crate::{Agent, watch_tasks::WatchTasks};
 use mesh::{Input, InputValue};
 use parking_lot::Mutex;
 use poll::Backoff;
-use rpc::{Pace, Poller, Reader, Replica};
+use rpc::{Pace, Poller, Reader};
 use runtime::Tasks;
 use std::{
     collections::{HashMap, HashSet},
@@ -232,7 +232,6 @@ impl Watch {
         // proxies updated while there is no leader.
         let mut consistent_until = Some(Instant::now() + CONSISTENT_READ_TIMEOUT);
         let (mut poller, mut is_failing) = (self.set.poller(), false);
-        let mut replica = Replica::default();
         loop {
             let started = Instant::now();
             let options = QueryOptions {
@@ -244,7 +243,8 @@ impl Watch {
                 filter: Some(filter.clone()).filter(|f| !f.is_empty()),
                 ..QueryOptions::default()
             };
-            let pause = match replica.query(&*self.set.query, query, options).await {
+            self.set.query.will_follow(query, &options);
+            let pause = match self.set.query.query(query.clone(), options).await {
                 Ok(response) => {
                     (is_failing, consistent_until) = (false, None);
                     // Publish even if the index is unchanged, because the token's permissions may have changed.

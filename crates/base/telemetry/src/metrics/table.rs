@@ -124,6 +124,8 @@ pub const TABLE: &[Described] = &[
     counter("client.rpc", "requests", NONE, Clients, "RPC requests sent by this client agent to servers."),
     counter("client.rpc.exceeded", "requests", NONE, Clients, "RPC requests that this client agent rejected because of limits.rpc_rate."),
     counter("client.rpc.failed", "requests", NONE, Clients, "RPC requests from this client agent that got no response from any server."),
+    gauge("client.streams", "streams", NONE, Every, "Services and key prefixes that this agent follows, once for each token."),
+    gauge("client.streams.held", "bytes", NONE, Every, "Estimated memory of the services and key prefixes that this agent follows."),
     timer("config_entry.apply", NONE, Servers, "Time for the leader to commit a configuration entry change."),
     gauge("consul.members.clients", "agents", DC, Servers, "Legacy name of members.clients."),
     gauge("consul.members.servers", "agents", DC, Servers, "Legacy name of members.servers."),

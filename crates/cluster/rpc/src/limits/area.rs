@@ -49,6 +49,7 @@ fn of_query(query: &Query) -> Option<RequestArea> {
         Query::Autopilot | Query::Usage | Query::Overview { .. } => return None,
         Query::Nodes { .. }
         | Query::Services { .. }
+        | Query::ServiceNames { .. }
         | Query::ServiceNodes { .. }
         | Query::NodeServices { .. }
         | Query::NodeState { .. }

@@ -124,7 +124,12 @@ impl Service {
         Box::pin(async move {
             shutdown
                 .race(async {
-                    tokio::join!(self.check_own_contact(), self.check_link(), self.check_others())
+                    tokio::join!(
+                        self.check_own_contact(),
+                        self.check_link(),
+                        self.check_others(),
+                        self.track_leader()
+                    )
                 })
                 .await;
         })

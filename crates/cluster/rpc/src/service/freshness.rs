@@ -7,6 +7,7 @@ use crate::{
     envelope::{Body, Envelope},
     message::{Request, Response},
 };
+use runtime::BoxFuture;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use types::{
@@ -107,21 +108,41 @@ impl Service {
             let point = timeout_at(hold, server.consensus.read_point());
             return point.await.map_err(|_elapsed| RequestError::NoLeader)?.map(|_point| ());
         }
-        let leader = leadership.leader.ok_or(RequestError::NoLeader)?;
-        let mut changes = server.consensus.leadership_changes();
+        let ask = || -> BoxFuture<'static, _> {
+            let (this, hold) = (self.this.clone(), hold.min(Instant::now() + self.config.hold));
+            Box::pin(async move {
+                this.upgrade().ok_or(RequestError::ShuttingDown)?.ask_for_read_point(hold).await
+            })
+        };
+        let point = timeout_at(hold, self.read_points.next(ask))
+            .await
+            .map_err(|_elapsed| RequestError::NoLeader)??;
+        let applied = timeout_at(hold, server.consensus.wait_applied(point)).await;
+        applied.map_err(|_elapsed| RequestError::NoLeader)?.then_some(()).ok_or(RequestError::ShuttingDown)
+    }
+
+    async fn ask_for_read_point(&self, hold: Instant) -> Result<u64, RequestError> {
+        let server = self.server.as_ref().ok_or(RequestError::NoServers)?;
+        let (mut changes, leadership) =
+            (server.consensus.leadership_changes(), server.consensus.leadership());
+        if leadership.is_leader {
+            return server.consensus.read_point().await;
+        }
+        // The read that set the deadline has given up, which says nothing about the leader's connection.
+        let leader = leadership.leader.filter(|_| Instant::now() < hold).ok_or(RequestError::NoLeader)?;
         let answer = tokio::select! {
             biased;
-            answer = Box::pin(self.call_towards(server, leader, &Request::ReadPoint, hold)) => answer?,
+            answer = self.call_towards(server, leader, &Request::ReadPoint, hold) => answer?,
             // Also stop on a leader change, because an unresponsive leader is replaced long before its connection times out.
             true = async { changes.wait_for(|now| now.leader != Some(leader)).await.is_ok() } => {
                 return Err(RequestError::NotLeader);
             }
         };
-        let Response::ReadPoint(point) = answer else {
-            return Err(RequestError::Malformed("read point".into()));
-        };
-        let applied = timeout_at(hold, server.consensus.wait_applied(point)).await;
-        applied.map_err(|_elapsed| RequestError::NoLeader)?.then_some(()).ok_or(RequestError::ShuttingDown)
+        if let Response::ReadPoint(point) = answer {
+            Ok(point)
+        } else {
+            Err(RequestError::Malformed("read point".into()))
+        }
     }
 }
 

@@ -4,9 +4,9 @@ use super::{ServerSide, Service, callers, formats, freshness::CUT_OFF_AFTER, rou
 use crate::{
     blocking::{Found, Freshness, blocking_query, is_narrowed, version},
     envelope::Envelope,
-    evaluation::run_now,
+    evaluation::{Source, run_now},
     message::Response,
-    ports::{self, SharedResponse, Version},
+    ports::{self, Contact, SharedResponse, Version},
 };
 use catalog::{Store, topics_of};
 use overload::current;
@@ -75,7 +75,8 @@ impl ports::Reader for Service {
         let store = server.hub.load();
         current::name(|| callers::name_of_query(query));
         let found = self.caller(server, &store, query, options);
-        let found = found.and_then(|caller| run_now(&store, query, options, &caller)).transpose()?;
+        let found =
+            found.and_then(|caller| run_now(Source::Store(&store, &caller), query, options)).transpose()?;
         Some(found.map(|found| QueryResponse {
             meta: meta(server, &found, options.consistency),
             result: found.result,
@@ -94,6 +95,10 @@ impl ports::Reader for Service {
         let mut topics = topics_of(query, is_narrowed(options) || !caller.rights.allows_everything());
         topics.extend(acl::exports::topics(&caller, query).iter().cloned());
         Some(Version { state: version(&store, &topics), rights: caller.rights.id() })
+    }
+
+    fn contact_now(&self, _options: &QueryOptions) -> Option<Contact> {
+        self.server.as_ref().map(|server| contact(server, Consistency::Stale))
     }
 }
 
@@ -197,7 +202,7 @@ impl Service {
     }
 
     /// Returns a blocking query's wait time, with up to a sixteenth of jitter so that queries do not all return together.
-    pub(super) fn wait(&self, options: &QueryOptions) -> Duration {
+    pub(crate) fn wait(&self, options: &QueryOptions) -> Duration {
         if options.min_index == 0 {
             return Duration::ZERO;
         }
@@ -241,7 +246,7 @@ impl Service {
             .then(|| Freshness { doubts: self.doubts.subscribe(), confirm: &confirm });
         let rights = |store: &Store| self.caller(server, store, query, options);
         let found = blocking_query(&server.hub, query, options, deadline, freshness, &rights).await?;
-        Ok(SharedResponse { meta: meta(server, &found, consistency), found })
+        Ok(SharedResponse { meta: meta(server, &found, consistency), version: None, found })
     }
 
     /// Waits for this server to reach the index that a stale change query starts from. On timeout, the client is told to list again.
@@ -294,17 +299,25 @@ impl Service {
     }
 }
 
+fn contact(server: &ServerSide, consistency: Consistency) -> Contact {
+    let consensus = &server.consensus;
+    let last_contact =
+        if consistency == Consistency::Stale { consensus.last_contact() } else { Duration::ZERO };
+    Contact {
+        known_leader: consensus.leadership().leader.is_some() && last_contact <= CUT_OFF_AFTER,
+        last_contact,
+    }
+}
+
 /// Builds the metadata of a local response, and records its metrics.
 fn meta(server: &ServerSide, found: &Found, consistency: Consistency) -> QueryMeta {
     if let (QueryResult::Changes(changes), Some(meter)) = (&found.result, &server.changes_meter) {
         meter.count(&changes.rows);
     }
-    let consensus = &server.consensus;
-    let last_contact =
-        if consistency == Consistency::Stale { consensus.last_contact() } else { Duration::ZERO };
+    let Contact { known_leader, last_contact } = contact(server, consistency);
     QueryMeta {
         index: found.index.max(1),
-        known_leader: consensus.leadership().leader.is_some() && last_contact <= CUT_OFF_AFTER,
+        known_leader,
         last_contact,
         consistency,
         filtered_by_acls: found.filtered,

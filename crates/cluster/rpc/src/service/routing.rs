@@ -30,7 +30,7 @@ use types::{
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 impl Service {
-    pub(super) fn is_own(&self, dc: Option<&str>) -> bool {
+    pub(crate) fn is_own(&self, dc: Option<&str>) -> bool {
         dc.is_none_or(|dc| dc.is_empty() || dc.eq_ignore_ascii_case(&self.config.datacenter))
     }
 
@@ -103,12 +103,13 @@ impl Service {
             Body::Query { query: Query::External(_) | Query::KvHistory(_) | Query::KvReplicas(_), .. }
         ) || matches!(&envelope.body, Body::Submit { command, .. } if is_checker_report(command));
         let timeout = facts.server_timeout(&self.config, !self.is_own(envelope.datacenter.as_deref()));
+        let mut leader = self.leader_for(&envelope);
         let mut request = Forwarded::new(self, envelope, &facts, timeout);
         let mut deadline = Instant::now() + self.config.hold;
         let mut failures = 0;
         loop {
             self.ensure_running()?;
-            let Some(server) = self.servers.pick() else {
+            let Some(server) = leader.or_else(|| self.servers.pick()) else {
                 if Instant::now() + RETRY_PAUSE >= deadline || self.servers.is_settled_empty() {
                     return Err(RequestError::NoServers);
                 }
@@ -116,6 +117,13 @@ impl Service {
                 continue;
             };
             let result = request.ask(self, (&self.servers, None), server).await;
+            if leader.take().is_some()
+                && result
+                    .as_ref()
+                    .is_err_and(|error| error.is_transient() || error.outcome() == types::Outcome::Unknown)
+            {
+                *self.leader_route.leader.lock() = None;
+            }
             if result.as_ref().is_err_and(|error| request.resumes(error, self.config.hold)) {
                 (deadline, failures) = (Instant::now() + self.config.hold, 0);
             }

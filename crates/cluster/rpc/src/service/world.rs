@@ -45,7 +45,7 @@ use types::{
 };
 
 /// How long a request waits for a leader.
-pub(super) const HOLD: Duration = Duration::from_secs(7);
+pub(crate) const HOLD: Duration = Duration::from_secs(7);
 
 /// The servers whose traffic is dropped.
 type Silent = Arc<Mutex<HashSet<SocketAddr>>>;
@@ -138,7 +138,7 @@ struct Log {
 }
 
 /// A mock consensus that the test controls.
-pub(super) struct Mock {
+pub(crate) struct Mock {
     log: Arc<Log>,
     hub: Arc<ViewHub>,
     leadership: watch::Sender<Leadership>,
@@ -312,7 +312,7 @@ impl ports::ServerTasks for Mock {
     }
 }
 
-pub(super) struct Server {
+pub(crate) struct Server {
     pub at: SocketAddr,
     pub service: Arc<Service>,
     pub consensus: Arc<Mock>,
@@ -321,7 +321,7 @@ pub(super) struct Server {
 }
 
 /// Datacenters `dc1`, which is the primary, and `dc2`, of three servers each.
-pub(super) struct World {
+pub(crate) struct World {
     wire: Arc<Wire>,
     access: AccessConfig,
     pub servers: BTreeMap<&'static str, Vec<Server>>,
@@ -543,7 +543,7 @@ impl World {
     }
 }
 
-pub(super) fn put(key: &str, flags: u64) -> Command {
+pub(crate) fn put(key: &str, flags: u64) -> Command {
     let op = KvOp::Set { key: key.into(), value: Bytes::new(), flags };
     Command::Kv { tenancy: types::Tenancy::default(), op }
 }

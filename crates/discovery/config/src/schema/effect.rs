@@ -39,7 +39,6 @@ pub const NO_EFFECT_YET: &[&str] = &[
     "telemetry.circonus_submission_interval",
     "telemetry.circonus_submission_url",
     "telemetry.disable_per_tenancy_usage_metrics",
-    "use_streaming_backend",
     "xds",
 ];
 
@@ -51,5 +50,4 @@ pub const FALSE_HAS_NO_EFFECT: &[&str] = &[
     "enable_central_service_config",
     "performance.enable_xds_load_balancing",
     "rpc.enable_streaming",
-    "use_streaming_backend",
 ];

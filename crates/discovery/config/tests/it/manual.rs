@@ -31,7 +31,6 @@ const NOT_NEEDED: &[&str] = &[
     "segment_limit",
     "server_name",
     "telemetry.disable_per_tenancy_usage_metrics",
-    "use_streaming_backend",
 ];
 
 /// The documentation of one key.

@@ -14,7 +14,7 @@ use tokio::{
 const SEND_BUFFER: usize = 4 << 20;
 
 /// A link whose connections share the bandwidth in each direction.
-pub(in crate::service) struct Line {
+pub(crate) struct Line {
     /// The simulated link's bandwidth in bytes per second; zero blocks all traffic.
     pub rate: watch::Sender<usize>,
     /// One-way latency.
