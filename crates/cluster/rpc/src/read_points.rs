@@ -53,7 +53,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reads_share_only_a_call_that_has_not_been_sent() {
         let (points, begun) = (ReadPoints::default(), Instant::now());
-        let next = |point| points.next(|| sleep(Duration::from_secs(1)).map(move |()| Ok(point)).boxed());
+        let next = |point| {
+            points.next(|| async move { sleep(Duration::from_secs(1)).map(|()| Ok(point)).await }.boxed())
+        };
         let (first, second) = (next(1), next(2));
         assert!(second.now_or_never().is_none());
         let (_third, fourth) = (next(3), next(4));

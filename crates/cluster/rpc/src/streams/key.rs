@@ -27,6 +27,10 @@ impl Key {
         if !query.has_changes() || !options.near.is_empty() {
             return None;
         }
+        // Such a filter costs each read as much wherever it runs, and on a server the operator sees who sends it.
+        if options.min_index == 0 && options.filter.as_deref().is_some_and(overload::Request::is_complex) {
+            return None;
+        }
         let (listing, tenancy, names) = match query {
             Query::ServiceHealth { tenancy, peer, service, lookup, .. }
             | Query::ServiceNodes { tenancy, peer, service, lookup, .. } => {
