@@ -57,6 +57,11 @@ const COARSE: &[Coarse] = &[
         why: "a name has one index for its instances, their nodes and their checks: as in Consul",
     },
     Coarse {
+        reads: &["ServiceNames"],
+        topics: &["ServiceNames"],
+        why: "the names share their index with the tags; a change query goes on waiting if no name is new",
+    },
+    Coarse {
         reads: &["KvKeys"],
         topics: &["KvPrefix"],
         why: "a listing of keys has the index of the prefix, which moves with the values: as in Consul",

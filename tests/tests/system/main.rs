@@ -62,6 +62,7 @@ mod secure;
 mod secured;
 mod service_graph;
 mod sigkill;
+mod streams;
 mod tenancy;
 mod tls;
 mod top;

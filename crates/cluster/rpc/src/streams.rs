@@ -42,21 +42,26 @@ const WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// A [`Reader`] and [`Writer`] that keeps a copy of each listing that it is asked for again, if the servers have to be asked for it.
 #[derive(Clone)]
-pub struct Streams(Arc<Inner>, Filtering);
+pub struct Streams(Arc<Inner>, Precision);
 
-/// What a reader does with [`types::query::QueryMeta::filtered_by_acls`].
+/// What a reader needs of a response beside its rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Filtering {
-    /// It tells its caller. A stream that lacks rows cannot say whether a read would have selected them, so a server answers that.
-    Reported,
-    /// It may be set without need.
-    Ignored,
+enum Precision {
+    /// Its caller sees the index, and whether ACLs have hidden rows.
+    Exact,
+    /// The index need only rise with each change, and rows may be said to be hidden although none are.
+    Rows,
 }
 
-impl Filtering {
-    fn admits(self, is_filtered: bool, options: &QueryOptions) -> bool {
-        // An anonymous caller is never told.
-        self == Self::Ignored || !is_filtered || options.token.is_empty()
+impl Precision {
+    fn admits(self, stream: &Stream, options: &QueryOptions) -> bool {
+        let is_exact = |Found { result, filtered, .. }: &Found| {
+            // A stream cannot say whether the read would have selected a hidden row, and an empty prefix has the index of all keys.
+            (!filtered || options.token.is_empty())
+                && !(options.min_index == 0 && stream.key.lists_keys() && is_empty(result))
+        };
+        self == Self::Rows
+            || stream.state.lock().listing.as_ref().is_none_or(|listing| is_exact(&listing.all))
     }
 }
 
@@ -85,13 +90,13 @@ impl Streams {
         let (key_writes, other_writes) = Default::default();
         Self(
             Arc::new(Inner { service, reader, writer, tasks, is_enabled, table, key_writes, other_writes }),
-            Filtering::Reported,
+            Precision::Exact,
         )
     }
 
     /// The same reader for DNS, which also knows the names that do not exist. The index of such an answer means nothing.
     pub fn for_dns(&self) -> Arc<dyn Reader> {
-        Arc::new(names::DnsReader(Self(self.0.clone(), Filtering::Ignored)))
+        Arc::new(names::DnsReader(Self(self.0.clone(), Precision::Rows)))
     }
 
     /// What is followed now.
@@ -121,7 +126,7 @@ impl Streams {
         self.0
             .table
             .get(key)
-            .filter(|stream| self.1.admits(stream.is_filtered(), options))?
+            .filter(|stream| self.1.admits(stream, options))?
             .fresh(&self.0, options.max_stale)
     }
 
@@ -136,18 +141,23 @@ impl Streams {
         key: Box<Key>,
         query: &Query,
         options: &QueryOptions,
-        filtering: Filtering,
+        precision: Precision,
     ) -> Result<SharedResponse, RequestError> {
         current::name(|| name_of_query(query));
         let (begun, blocks) = (Instant::now(), options.min_index > 0);
-        if let Some(stream) = self.join(&key, blocks)
-            && filtering.admits(stream.is_filtered(), options)
+        let is_exact = |stream: &Stream| precision.admits(stream, options);
+        let mut min_index = options.min_index;
+        if let Some(stream) = self.join(&key, blocks).filter(|stream| is_exact(stream))
             && let Some(response) = asking::Read::new(&self.0, &stream, query, options).run().await
-            && (blocks || filtering.admits(stream.is_filtered(), options))
         {
-            return response;
+            let response = response?;
+            // The index of a listing also rises without a change, which its stream does not see. It must not seem to go back.
+            if response.meta.index >= min_index && (blocks || is_exact(&stream)) {
+                return Ok(response);
+            }
+            min_index = 0;
         }
-        let mut options = options.clone();
+        let mut options = QueryOptions { min_index, ..options.clone() };
         if blocks {
             let wait = self.0.service.config.wait(options.max_wait);
             options.max_wait = Some(wait.saturating_sub(begun.elapsed()).max(WAIT_MIN));
@@ -187,7 +197,7 @@ impl Reader for Streams {
             return self.0.reader.query(query, options);
         };
         Box::pin(async move {
-            let shared = self.read(key, &query, &options, Filtering::Ignored).await?;
+            let shared = self.read(key, &query, &options, Precision::Rows).await?;
             current::turn_if_costly(shared.bytes()).await?;
             Ok(shared.into_owned())
         })

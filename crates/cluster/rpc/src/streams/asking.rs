@@ -66,7 +66,11 @@ impl<'a> Read<'a> {
 
     /// Rows that are as fresh as the read asks for. Rounds count for it from the one after `after`, or else from the next.
     pub(super) async fn current(&self, after: Option<u64>) -> Result<Answered, Unanswered> {
-        let answered = self.confirmed(self.level, after).await?;
+        // A blocking query that is passed on outlasts the loss of a server.
+        let is_final = |error: &RequestError| {
+            self.options.min_index == 0 || !matches!(error, RequestError::Transport { .. })
+        };
+        let answered = self.confirmed(self.level, after).await.map_err(|error| error.filter(is_final))?;
         if self.level == Level::Linearizable || answered.is_within(self.options.max_stale) {
             return Ok(answered);
         }
@@ -208,7 +212,10 @@ impl<'a> Read<'a> {
             let changed = self.stream.changes.notified();
             {
                 let state = self.stream.state.lock();
-                let failure = state.failure.as_ref().filter(|failure| failure.round.number >= arrival);
+                let failure = state
+                    .failure
+                    .as_ref()
+                    .filter(|failure| failure.round.number >= arrival && failure.concerns_waiters());
                 if let Some(unanswered) = failure.and_then(|failure| failure.ends(self.level)) {
                     return Err(unanswered);
                 }

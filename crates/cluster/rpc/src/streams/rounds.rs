@@ -1,7 +1,7 @@
 //! The task of a stream. It has one request in flight, so every response applies to the rows that it was asked for.
 //!
-//! It confirms the rows whenever a reader wants that, and otherwise waits on a server for the next change. It repeats nothing after a
-//! failure: readers get the error, and the next one asks again.
+//! It confirms the rows whenever a reader wants that, and otherwise waits on a server for the next change. It repeats no failed
+//! request: readers get the error, and the next one asks again.
 
 use super::{
     Inner,
@@ -55,8 +55,8 @@ impl State {
     }
 
     fn next_step(&self, now: Instant) -> Step {
-        // Stale blocking queries go on waiting while there is no leader.
-        let can_wait = self.listing.is_some() && self.failure.as_ref().is_none_or(Failure::lacks_only_leader);
+        let spares_waiters = |failure: &Failure| failure.lacks_only_leader() || !failure.concerns_waiters();
+        let can_wait = self.listing.is_some() && self.failure.as_ref().is_none_or(spares_waiters);
         match self.wanted {
             Some(level) => Step::Confirm(level),
             None if now >= self.ends_at(now) => Step::End,
@@ -69,6 +69,11 @@ impl State {
 }
 
 impl Failure {
+    /// Whether a blocking query would have failed too. Unlike a confirmation, it outlasts the loss of a server.
+    pub(super) fn concerns_waiters(&self) -> bool {
+        self.round.blocks || matches!(self.error, RequestError::NoLeader | RequestError::PermissionDenied(_))
+    }
+
     /// Whether a stale round may have succeeded.
     pub(super) fn lacks_only_leader(&self) -> bool {
         self.round.level == Level::Linearizable && self.error == RequestError::NoLeader
@@ -231,7 +236,8 @@ impl Rounds {
             self.streams.table.mark_unfit(&stream.key);
         }
         let mut state = stream.state.lock();
-        (state.in_flight, state.is_following, state.needs_leader) = (None, false, false);
+        (state.in_flight, state.is_following) = (None, false);
+        state.needs_leader &= !failure.concerns_waiters();
         let is_awaited = state.wanted.is_some() || state.waiters > 0 || failure.lacks_only_leader();
         let goes_on = !is_unfit && !is_denied && (state.listing.is_some() || is_awaited);
         // Readers get the error of their own query instead.

@@ -180,11 +180,6 @@ impl Stream {
         }
     }
 
-    /// Whether ACLs have hidden any row since the rows were listed.
-    pub(super) fn is_filtered(&self) -> bool {
-        self.state.lock().listing.as_ref().is_some_and(|listing| listing.all.filtered)
-    }
-
     /// Asks for a confirmation that begins after this call.
     pub(super) fn want(&self, state: &mut State, level: Level) {
         if state.wanted < Some(level) {

@@ -30,7 +30,8 @@ struct Traffic {
     listings: usize,
 }
 
-struct Counted(Arc<Service>, Mutex<Traffic>);
+/// With the error of the next request, if it is to fail.
+struct Counted(Arc<Service>, Mutex<Traffic>, Mutex<Option<RequestError>>);
 
 impl Reader for Counted {
     fn query(
@@ -40,6 +41,7 @@ impl Reader for Counted {
     ) -> BoxFuture<'_, Result<QueryResponse, RequestError>> {
         self.1.lock().requests += 1;
         Box::pin(async move {
+            self.2.lock().take().map_or(Ok(()), Err)?;
             let response = self.0.query(query, options).await?;
             let is_delta = matches!(&response.result, QueryResult::Changes(changes) if matches!(changes.rows, Rows::Delta { .. }));
             self.1.lock().listings += usize::from(!is_delta);
@@ -145,7 +147,7 @@ impl Site {
     async fn start() -> Self {
         let world = World::start_with(AccessConfig { enabled: true, ..AccessConfig::default() }).await;
         let client = world.client([1, 2, 0]);
-        let counted = Arc::new(Counted(client.clone(), Mutex::default()));
+        let counted = Arc::new(Counted(client.clone(), Mutex::default(), Mutex::default()));
         let streams =
             Streams::new(client.clone(), (counted.clone(), client), Tasks::new(Shutdown::new()), true);
         let bootstrap =
@@ -303,6 +305,41 @@ async fn an_agent_notices_a_silent_server_and_resumes_on_another_without_listing
         written
     );
     assert_eq!(site.traffic().listings, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_outlasts_a_silent_server_although_a_read_beside_it_fails() {
+    for consistency in [Consistency::Stale, Consistency::Default] {
+        let site = Site::start().await;
+        let index = site.follow(stale()).await;
+        let outage = async {
+            sleep(2 * LEASE).await;
+            site.world.silence(site.world.dc1(1));
+            *site.counted.2.lock() = Some(RequestError::Transport { text: "timed out".into(), sent: true });
+            let written = site.write(register(3, "web", "v1", "passing")).await;
+            assert!(site.streams.query(web(), as_user(Consistency::Default)).await.is_err());
+            written
+        };
+        let (watched, written) =
+            tokio::join!(timeout(WAIT / 2, site.streams.query(web(), after(index, consistency))), outage);
+        assert_eq!(watched.unwrap().unwrap().meta.index, written);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_index_of_an_empty_prefix_does_not_go_back() {
+    let (site, query) =
+        (Site::start().await, Query::KvList { tenancy: Tenancy::default(), prefix: "none/".into() });
+    let first = site.write(put("a", 0)).await;
+    assert_eq!(
+        site.streams.query(query.clone(), after(first, Consistency::Default)).await.unwrap().meta.index,
+        first
+    );
+    let second = site.write(put("b", 0)).await;
+    assert_eq!(
+        site.streams.query(query, after(second, Consistency::Default)).await.unwrap().meta.index,
+        second
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -525,6 +562,7 @@ proptest! {
                     assert!(response.meta.index == expected.meta.index || is_empty(&expected.result), "{query:?}");
                     let options = QueryOptions { consistency, ..options };
                     let shared = site.streams.query_shared(&query, &options).unwrap().await.unwrap().into_owned();
+                    assert!(shared.meta.index == expected.meta.index || consistency == Consistency::Stale, "{query:?}");
                     assert_eq!((shared.meta.filtered_by_acls, shared.result), (expected.meta.filtered_by_acls, expected.result), "{query:?}");
                 }
                 for name in ["web", "db", "none"].into_iter().filter(|_| consistency == Consistency::Stale) {
