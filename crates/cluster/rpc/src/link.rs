@@ -15,6 +15,7 @@ use std::{
         Arc,
         atomic::{AtomicU8, Ordering::Relaxed},
     },
+    time::Duration,
 };
 use tokio::{
     io::{AsyncWrite as _, AsyncWriteExt as _, WriteHalf},
@@ -27,6 +28,8 @@ use types::format::{FIRST, FORMAT};
 const WRITE_QUEUE: usize = 1024;
 /// How many bytes the writer gathers before it writes.
 const WRITE_GATHER_BYTES: usize = 256 << 10;
+/// A request or response that follows a write this closely waits for the tasks that are ready, which probably have more.
+const BURST_GAP: Duration = Duration::from_micros(100);
 
 /// How large messages are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -234,9 +237,15 @@ impl Writer {
         drained: impl Fn() + Sync,
     ) -> io::Result<()> {
         let mut buf = BytesMut::new();
-        let mut has_more = false;
+        let (mut has_more, mut written) = (false, Instant::now());
         loop {
             let mut next = if has_more { self.jobs.try_recv().ok() } else { self.jobs.recv().await };
+            // The runtime runs a task right after the one that woke it, so each frame would otherwise get a write of its own.
+            let is_call =
+                matches!(next, Some(Job::Frame(Kind::Request | Kind::RelayedRequest | Kind::Response, ..)));
+            if is_call && written.elapsed() < BURST_GAP {
+                tokio::task::yield_now().await;
+            }
             while let Some(job) = next {
                 if let Job::Frame(kind, id, payload) = job {
                     put_frame(&mut buf, kind, id, &payload);
@@ -247,6 +256,7 @@ impl Writer {
             write_all(&mut write, &buf, &drained).await?;
             // TLS may buffer data that the socket did not accept immediately.
             write.flush().await?;
+            written = Instant::now();
             buf.clear();
             // Free the write buffer if the connection is idle or the buffer has grown too large.
             if (!has_more && self.jobs.is_empty()) || buf.capacity() > 4 * WRITE_GATHER_BYTES {

@@ -167,7 +167,7 @@ pub struct Contact {
 pub struct SharedResponse {
     /// Index and freshness.
     pub meta: QueryMeta,
-    /// The version of exactly these rows, if they have one.
+    /// A version that the rows have at least, and that is as fresh as the read asks for.
     pub version: Option<Version>,
     pub(crate) found: Arc<Found>,
 }

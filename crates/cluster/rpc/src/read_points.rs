@@ -35,6 +35,8 @@ impl ReadPoints {
             if let Some(in_flight) = in_flight {
                 let _of_earlier_reads = in_flight.await;
             }
+            // Reads arrive in batches, so those that are ready to run join first.
+            tokio::task::yield_now().await;
             shared.lock().is_sent = true;
             ask.await
         });
@@ -48,7 +50,7 @@ impl ReadPoints {
 mod tests {
     use super::*;
     use std::time::Duration;
-    use tokio::time::{Instant, sleep};
+    use tokio::time::{Instant, sleep, timeout};
 
     #[tokio::test(start_paused = true)]
     async fn reads_share_only_a_call_that_has_not_been_sent() {
@@ -57,7 +59,7 @@ mod tests {
             points.next(|| async move { sleep(Duration::from_secs(1)).map(|()| Ok(point)).await }.boxed())
         };
         let (first, second) = (next(1), next(2));
-        assert!(second.now_or_never().is_none());
+        assert!(timeout(Duration::from_millis(1), second).await.is_err());
         let (_third, fourth) = (next(3), next(4));
         assert_eq!((fourth.await, begun.elapsed().as_secs()), (Ok(3), 2), "although nobody polls the others");
         assert_eq!((first.await, next(5).await), (Ok(1), Ok(5)));

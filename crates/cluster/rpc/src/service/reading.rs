@@ -88,13 +88,8 @@ impl ports::Reader for Service {
             return None;
         }
         let server = self.readable_now(options)?;
-        let store = server.hub.load();
         current::name(|| callers::name_of_query(query));
-        // Return `None` for a rejected token, so that its request cannot be served from a cache.
-        let caller = self.caller(server, &store, query, options).ok()?;
-        let mut topics = topics_of(query, is_narrowed(options) || !caller.rights.allows_everything());
-        topics.extend(acl::exports::topics(&caller, query).iter().cloned());
-        Some(Version { state: version(&store, &topics), rights: caller.rights.id() })
+        self.version_of(server, query, options)
     }
 
     fn contact_now(&self, _options: &QueryOptions) -> Option<Contact> {
@@ -245,8 +240,25 @@ impl Service {
         let freshness = (options.min_index > 0 && is_bounded)
             .then(|| Freshness { doubts: self.doubts.subscribe(), confirm: &confirm });
         let rights = |store: &Store| self.caller(server, store, query, options);
+        // Before the rows are read, so that they have at least this version.
+        let is_kept = options.min_index == 0
+            && matches!(query, Query::ServiceHealth { .. } | Query::ServiceNodes { .. });
+        let version = is_kept.then(|| self.version_of(server, query, options)).flatten().map(Box::new);
         let found = blocking_query(&server.hub, query, options, deadline, freshness, &rights).await?;
-        Ok(SharedResponse { meta: meta(server, &found, consistency), version: None, found })
+        Ok(SharedResponse {
+            meta: meta(server, &found, consistency),
+            version: version.map(|version| *version),
+            found,
+        })
+    }
+
+    /// The version of `query` in the published state. `None` for a rejected token, so that its request cannot be served from a cache.
+    fn version_of(&self, server: &ServerSide, query: &Query, options: &QueryOptions) -> Option<Version> {
+        let store = server.hub.load();
+        let caller = self.caller(server, &store, query, options).ok()?;
+        let mut topics = topics_of(query, is_narrowed(options) || !caller.rights.allows_everything());
+        topics.extend(acl::exports::topics(&caller, query).iter().cloned());
+        Some(Version { state: version(&store, &topics), rights: caller.rights.id() })
     }
 
     /// Waits for this server to reach the index that a stale change query starts from. On timeout, the client is told to list again.
