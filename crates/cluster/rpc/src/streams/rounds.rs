@@ -21,6 +21,8 @@ use types::{
 pub(super) const UNUSED_MAX: Duration = Duration::from_secs(120);
 /// How long its query waits on a server.
 const WAIT: Duration = Duration::from_secs(300);
+/// With this `max_stale`, the query fails without a leader when a linearizable one would, but otherwise costs the leader nothing.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// The stream ends when this is dropped.
 pub(super) struct Rounds {
@@ -140,7 +142,7 @@ impl Rounds {
             writes,
         };
         (state.in_flight, state.wanted) = (Some(round), None);
-        state.has_newcomer &= level != Level::Linearizable;
+        state.has_newcomer &= !round.is_linearizable();
         (step, Some((round, state.asker.clone())))
     }
 
@@ -164,7 +166,8 @@ impl Rounds {
             ChangesQuery { since: self.since, epoch: self.epoch, ..ChangesQuery::new(key.listing.clone()) };
         let options = QueryOptions {
             datacenter: key.datacenter.clone(),
-            consistency: if round.level == Level::Stale { Consistency::Stale } else { Consistency::Default },
+            consistency: if round.is_linearizable() { Consistency::Default } else { Consistency::Stale },
+            max_stale: (round.blocks && round.level == Level::Linearizable).then_some(LEADERLESS_MAX),
             min_index: if round.blocks { self.since } else { 0 },
             max_wait: Some(WAIT),
             token: key.token.clone(),
@@ -198,7 +201,7 @@ impl Rounds {
         let mut state = stream.state.lock();
         let before = state.listing.replace(listing.clone());
         let is_changed = before.as_ref().is_none_or(|before| before.version != listing.version);
-        if round.level == Level::Linearizable {
+        if round.is_linearizable() {
             state.linearized = Some(success);
         } else if meta.index < self.since {
             state.linearized = None;

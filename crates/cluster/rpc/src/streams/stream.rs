@@ -23,7 +23,7 @@ pub(super) const PATIENCE: Duration = Duration::from_millis(500);
 /// A stream stops waiting for changes after this many rounds that no stale read or blocking query has needed.
 pub(super) const UNNEEDED_ROUNDS_MAX: u8 = 4;
 
-/// What a round proves.
+/// What a confirmation proves. A round that waits for a change only fails as a read of its level would.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Level {
     /// The rows are those of a server.
@@ -43,6 +43,12 @@ pub(super) struct Round {
     /// `ServerList::switches` and [`Inner::writes_to`] when it began.
     pub(super) switches: u64,
     pub(super) writes: u64,
+}
+
+impl Round {
+    pub(super) fn is_linearizable(&self) -> bool {
+        self.level == Level::Linearizable && !self.blocks
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -79,9 +85,9 @@ pub(super) struct State {
     pub(super) unneeded_rounds: u8,
     /// The blocking queries that wait.
     pub(super) waiters: usize,
-    /// Whether linearizable ones use the stream. They must fail when there is no leader, so its own query then is linearizable too.
+    /// Whether linearizable ones use the stream. They must fail when there is no leader, so its own query then needs one too.
     pub(super) needs_leader: bool,
-    /// Whether such a one has arrived since the latest linearizable round began.
+    /// Whether such a one has arrived since the latest linearizable confirmation began.
     pub(super) has_newcomer: bool,
     pub(super) used: Instant,
     pub(super) is_closed: bool,
