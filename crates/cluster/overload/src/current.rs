@@ -3,7 +3,7 @@
 //! A *turn* lasts until the request next waits for anything. During it, the request runs beside the runtime's workers.
 
 use crate::{
-    Admitted, LARGE_BYTES, Name, Origin, Request, Write,
+    Admitted, LARGE_BYTES, Name, Origin, Places, Request, Write,
     memory::MODEST_BYTES,
     ticket::{BLOCKING_WAIT_MAX, Ticket, WAIT_MAX, with},
 };
@@ -160,17 +160,20 @@ pub async fn admit_write(write: Write) -> Result<Option<Admitted>, RequestError>
     }
 }
 
-/// Waits until the caller has few writes in flight to `datacenter` whose results may have any size. Those arrive unasked for room.
+/// Waits until the caller may forward a write to `datacenter` that returns the values of up to `keys`. Those arrive unasked for room.
 ///
 /// # Errors
 /// As [`admit_write`].
-pub async fn admit_forwarded(datacenter: Option<&str>) -> Result<Option<Admitted>, RequestError> {
+pub async fn admit_forwarded(
+    datacenter: Option<&str>,
+    keys: u32,
+) -> Result<Option<Places<u64>>, RequestError> {
     let Some((governor, caller)) = with(|ticket| (ticket.governor.clone(), ticket.caller())) else {
         return Ok(None);
     };
-    let admitted = governor.writes.admit_forwarded(governor.hash((caller, datacenter)));
+    let admitted = governor.writes.admit_forwarded(governor.hash((caller, datacenter)), keys);
     match Box::pin(tokio::time::timeout(WAIT_MAX, admitted)).await {
-        Ok(admitted) => Ok(admitted),
+        Ok(places) => Ok(Some(places)),
         Err(_elapsed) => with(|ticket| ticket.refuse(TOO_MANY_WRITES)).map_or(Ok(None), Err),
     }
 }

@@ -8,6 +8,7 @@ mod costs;
 pub mod current;
 mod governor;
 mod lanes;
+mod lines;
 mod memory;
 mod request;
 mod reserve;
@@ -20,6 +21,7 @@ pub mod top;
 mod writes;
 
 pub use governor::{Governor, Levels, Resources};
+pub use lines::{Lines, Places};
 pub use memory::LARGE_BYTES;
 pub use request::{Name, Origin, Request, Source};
 pub use stall::{Output, Stall};

@@ -266,7 +266,7 @@ async fn a_caller_has_few_forwarded_results_in_flight_to_each_datacenter() {
     let (governor, begun) = (governor(), Instant::now());
     let write = |host, datacenter| {
         governor.serve(from(host), async move {
-            let _admitted = current::admit_forwarded(datacenter).await?;
+            let _admitted = current::admit_forwarded(datacenter, 128).await?;
             let waited = begun.elapsed().as_millis();
             tokio::time::sleep(Duration::from_millis(1500)).await;
             Ok(waited)
@@ -276,4 +276,20 @@ async fn a_caller_has_few_forwarded_results_in_flight_to_each_datacenter() {
         tokio::join!(biased; join_all((0..9).map(|_| write(1, None))), write(2, None), write(1, Some("dc2")));
     assert_eq!((&flood[3..5], other, remote), (&[Ok(0), Ok(1500)][..], Ok(0), Ok(0)));
     assert!(flood[7].is_ok() && is_shed(&flood[8]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_takes_turns_only_while_its_messages_are_costly() {
+    let stream = async {
+        let mut turns = Vec::new();
+        for millis in [5, 5, 0, 0, 5, 0] {
+            turns.push(current::needs_turn());
+            current::turn_if_costly(0).await.unwrap();
+            current::charge(Duration::from_millis(millis));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        turns
+    };
+    let turns = governor().serve(Request { blocks: true, ..from(1) }, stream).await;
+    assert_eq!(turns, [false, true, true, false, false, true]);
 }

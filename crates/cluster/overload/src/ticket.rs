@@ -196,6 +196,11 @@ impl Ticket {
         if self.has_turn {
             self.wake_others(waker);
         } else if self.queued.is_none() {
+            if had_turn && self.request.blocks && self.uncounted.refused == 0 {
+                // A stream may never end, and one slow message must not make all later ones take turns.
+                self.peak = spent;
+                self.governor.costs.set(self.request.kind, spent);
+            }
             self.spent = Duration::ZERO;
         }
         if !is_pending {

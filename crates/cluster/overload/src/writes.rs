@@ -1,10 +1,8 @@
 //! Bounds the work that waits in a leader's log, because every later write and every linearizable read waits for it.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use crate::{Lines, Places};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The estimated time to replicate and apply all admitted writes.
 const QUEUED_TIME_MAX: Duration = Duration::from_millis(100);
@@ -14,10 +12,8 @@ const VALUE_BYTES_MAX: usize = 8 << 20;
 const RECORD_BYTES_MAX: usize = 2 << 20;
 /// The number of small requests of unknown cost that are admitted at once.
 const UNKNOWN_WRITES_MAX: u32 = 128;
-/// The writes with results of unknown size that one caller may have in flight through an agent.
-const FORWARDED_MAX: usize = 4;
-/// Callers are spread over this many lines by their hash.
-const LINES: usize = 256;
+/// The keys that one caller's writes may read while an agent forwards them to one datacenter.
+const FORWARDED_KEYS_MAX: u32 = 512;
 
 /// What is known of a write's cost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,24 +37,24 @@ impl Write {
     }
 }
 
-/// A write's share of the log, or its place among those in flight, until it is dropped.
+/// A write's share of the log, until it is dropped.
 #[derive(Debug)]
 pub struct Admitted {
     _permit: OwnedSemaphorePermit,
 }
 
-/// Only the first write of each line waits for room, so callers alternate (stochastic fair queueing).
+/// Only the first write of each caller waits for room, so callers alternate.
 pub(crate) struct Writes {
-    lines: OnceLock<Box<[Mutex<()>]>>,
+    lines: Lines<u64>,
     micros: Arc<Semaphore>,
-    forwarded: OnceLock<Box<[Arc<Semaphore>]>>,
+    forwarded: Lines<u64>,
 }
 
 impl Default for Writes {
     fn default() -> Self {
         Self {
-            lines: Default::default(),
-            forwarded: Default::default(),
+            lines: Lines::new(1),
+            forwarded: Lines::new(FORWARDED_KEYS_MAX),
             micros: Semaphore::new(QUEUED_TIME_MAX.as_micros() as usize).into(),
         }
     }
@@ -67,21 +63,13 @@ impl Default for Writes {
 impl Writes {
     /// Waits for room. `estimate` is asked at the head of the line, when the writes before it have shown their cost.
     pub(crate) async fn admit(&self, caller: u64, estimate: impl FnOnce() -> Duration) -> Option<Admitted> {
-        let lines = self.lines.get_or_init(|| (0..LINES).map(|_| Mutex::new(())).collect());
-        let _head = lines[caller as usize % LINES].lock().await;
+        let _head = self.lines.enter(caller, 1).await;
         let permit = self.micros.clone().acquire_many_owned(estimate().as_micros() as u32).await;
         permit.ok().map(|permit| Admitted { _permit: permit })
     }
 
-    /// Waits for a place in the line of `hash`.
-    pub(crate) async fn admit_forwarded(&self, hash: u64) -> Option<Admitted> {
-        let lines =
-            self.forwarded.get_or_init(|| (0..LINES).map(|_| Semaphore::new(FORWARDED_MAX).into()).collect());
-        lines[hash as usize % LINES]
-            .clone()
-            .acquire_owned()
-            .await
-            .ok()
-            .map(|permit| Admitted { _permit: permit })
+    /// Waits until the line of `hash` has room for the values of `keys`.
+    pub(crate) async fn admit_forwarded(&self, hash: u64, keys: u32) -> Places<u64> {
+        self.forwarded.enter(hash, keys).await
     }
 }

@@ -5,7 +5,7 @@ use catalog::{Store, run_query};
 use types::{
     RequestError,
     query::Query,
-    txn::{KvVerb, TxnOp},
+    txn::{KvVerb, TXN_OPS_MAX, TxnOp},
 };
 
 /// No budget of memory is larger, so an estimate stops here.
@@ -23,6 +23,13 @@ pub(crate) fn queries(ops: &[TxnOp]) -> impl Iterator<Item = Query> {
         matches!(verb, KvVerb::Get | KvVerb::GetOrEmpty)
             .then(|| Query::KvGet { tenancy: tenancy.clone(), key: key.clone() })
     })
+}
+
+/// How many values those reads may return. A tree counts as the most single keys of a transaction, which fill a message too.
+pub(crate) fn values(ops: &[TxnOp]) -> u32 {
+    let values =
+        queries(ops).map(|query| if matches!(query, Query::KvList { .. }) { TXN_OPS_MAX } else { 1 });
+    values.sum::<usize>().min(TXN_OPS_MAX) as u32
 }
 
 /// About how many bytes those reads return.

@@ -1,7 +1,7 @@
 //! Rate and concurrency limits for signing leaves.
 
 use connect_ca::Settings;
-use overload::current;
+use overload::{Lines, current};
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{
@@ -53,11 +53,25 @@ impl Bucket {
 }
 
 /// Enforces `CSRMaxPerSecond` and `CSRMaxConcurrent`.
-#[derive(Default, Debug)]
+#[derive(Debug)]
 pub(crate) struct Limit {
     bucket: Mutex<Bucket>,
     /// The concurrency limit and its semaphore.
     permits: Mutex<Option<(usize, Arc<Semaphore>)>>,
+    /// Only one request of each caller waits for a permit. Behind it waits one for each of that caller's identities.
+    callers: Lines<Option<u64>>,
+    identities: Lines<(Option<u64>, String)>,
+}
+
+impl Default for Limit {
+    fn default() -> Self {
+        Self {
+            bucket: Mutex::default(),
+            permits: Mutex::default(),
+            callers: Lines::new(1),
+            identities: Lines::new(1),
+        }
+    }
 }
 
 impl Limit {
@@ -94,7 +108,13 @@ impl Limit {
                 }
             }
         };
-        match tokio::time::timeout(ADMISSION_TIMEOUT, permits.acquire_owned()).await {
+        let caller = current::caller();
+        let permit = async {
+            let _first_of_identity = self.identities.enter((caller, identity.to_owned()), 1).await;
+            let _first_of_caller = self.callers.enter(caller, 1).await;
+            permits.acquire_owned().await
+        };
+        match tokio::time::timeout(ADMISSION_TIMEOUT, permit).await {
             Ok(Ok(permit)) => Some(Some(permit)),
             // Only the timeout can occur here, because the semaphore is never closed.
             Ok(Err(_)) | Err(_) => None,
@@ -150,5 +170,26 @@ mod tests {
         assert!(limit.admit(&settings, "web").await.is_none());
         drop(held);
         assert!(limit.admit(&settings, "web").await.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_leaves_concurrency_to_other_callers_and_identities() {
+        let (_, mut settings) = connect_ca::default_config("id", None).unwrap();
+        (settings.csr_per_second, settings.csr_concurrent) = (0.0, 1);
+        let governor = overload::Governor::new(overload::Resources::default(), [0; 4]);
+        for (identities, host, identity) in [(1, 1, "web"), (100, 2, "web"), (1, 2, "flood-0")] {
+            let (limit, settings) = (&Limit::default(), &settings);
+            let sign = |host: u8, identity: String| {
+                let request = overload::Request::new(Some([10, 0, 0, host].into()), types::Str::default());
+                governor.serve(request, async move {
+                    let _permit = limit.admit(settings, &identity).await?;
+                    tokio::time::sleep(ADMISSION_TIMEOUT / 10).await;
+                    Some(())
+                })
+            };
+            let flood = (0..100).map(|n| sign(1, format!("flood-{}", n % identities)));
+            let signed = futures_util::future::join_all(flood.chain([sign(host, identity.into())])).await;
+            assert_eq!(signed[99..], [None, Some(())], "{identities} identities beside {identity}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     envelope::{Body, Envelope},
     facts::WRITE_TIMEOUT,
     message::Response,
-    ports,
+    ports, txn_reads,
 };
 use overload::current;
 use route::Route;
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use types::{
     RequestError, SecretToken, Str,
     command::{Command, CommandResponse},
+    names::fold,
 };
 
 /// Maximum number of times that a write is forwarded along leader hints.
@@ -49,6 +50,11 @@ impl Service {
         !server.readiness.is_ready() && token != self.access.own_token()
     }
 
+    fn leads(&self, datacenter: Option<&str>) -> bool {
+        self.is_own(datacenter)
+            && self.server.as_ref().is_some_and(|server| server.consensus.leadership().is_leader)
+    }
+
     /// Routes and submits a write. An attempt is retried only if it is known not to have been applied, and only within the RPC hold
     /// timeout.
     pub(super) async fn submit_inner(
@@ -62,6 +68,13 @@ impl Service {
         if let Some(server) = &self.server {
             current::check_headroom(|| server.consensus.adds_data(&command))?;
         }
+        let _places = match txn_reads::values(cost::operations(&command)) {
+            values @ 1.. if !self.leads(datacenter.as_deref()) => {
+                let remote = datacenter.as_deref().filter(|name| !self.is_own(Some(name))).map(fold);
+                Box::pin(current::admit_forwarded(remote.as_deref(), values)).await?.map(Box::new)
+            }
+            _ => None,
+        };
         current::exempt();
         let deadline = Instant::now() + self.config.hold;
         let mut write = Write { datacenter, token, command, hops };

@@ -1,6 +1,6 @@
 //! The handler for transactions, `PUT /v1/txn`.
 
-use super::common::{ReplyFuture, plain_options};
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::{HttpError, bounded},
@@ -48,10 +48,6 @@ fn values_fit(ctx: &Ctx<'_>, ops: &[TxnOp]) -> Result<(), HttpError> {
 
 async fn write(ctx: &Ctx<'_>, ops: Vec<TxnOp>) -> Result<Reply, HttpError> {
     let datacenter = ctx.datacenter();
-    let is_forwarded = || ctx.server.query.forwards(&plain_options(ctx, datacenter.clone()));
-    let lists = ops.iter().any(|op| matches!(op, TxnOp::Kv { verb: KvVerb::GetTree, .. }));
-    let _admitted =
-        if lists && is_forwarded() { current::admit_forwarded(datacenter.as_deref()).await? } else { None };
     // Once it is written, its response cannot be refused.
     if ops
         .iter()

@@ -114,3 +114,37 @@ async fn only_a_checkers_report_passes_a_follower_that_sees_an_older_server() {
     let report = submit(ExternalOp::Report { checker: "c1".into(), results: Vec::new() }).await;
     assert_eq!(proposals(&world, "dc1"), [1, 0, 0], "{report:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_agent_that_forwards_limits_the_values_that_one_caller_awaits() {
+    use types::txn::{KvVerb, TxnOp};
+    let op = |verb| TxnOp::Kv {
+        tenancy: types::Tenancy::default(),
+        verb,
+        key: "k".into(),
+        value: bytes::Bytes::new(),
+        flags: 0,
+        index: 0,
+        session: types::Str::default(),
+    };
+    for (verb, count, passed) in [(KvVerb::GetTree, 1, 4), (KvVerb::Get, 100, 5), (KvVerb::GetOrEmpty, 1, 8)]
+    {
+        for asker in 0..3 {
+            let (world, token) = (World::start().await, SecretToken::default());
+            let asker =
+                &[world.client([0, 1, 2]), world.dc1(1).service.clone(), world.dc2(0).service.clone()][asker];
+            *world.dc1(0).consensus.mute.lock() = true;
+            let ops = Vec::from_iter(std::iter::repeat_n(op(verb.clone()), count).chain([op(KvVerb::Set)]));
+            let write = |n: usize| {
+                let command = Command::Txn { datacenter: "dc1".into(), ops: ops.clone() };
+                let write = asker.submit(Some(["dc1", "DC1"][n % 2]), &token, command);
+                let request = overload::Request::new(Some([10, 0, 0, 1].into()), types::Str::default());
+                tokio::time::timeout(Duration::from_secs(3), asker.governor().serve(request, write))
+            };
+            let results = futures_util::future::join_all((0..8).map(write)).await;
+            let refused =
+                results.iter().filter(|result| matches!(result, Ok(Err(RequestError::RateLimited(_)))));
+            assert_eq!((proposals(&world, "dc1")[0], refused.count()), (passed, 8 - passed), "{verb:?}");
+        }
+    }
+}
