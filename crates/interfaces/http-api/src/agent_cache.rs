@@ -54,8 +54,12 @@ impl AgentCache {
         if !revalidates {
             if read.options.min_index > 0 {
                 let end = Instant::now() + read.options.max_wait.unwrap_or(Duration::from_secs(300));
+                let seen = updates.borrow().as_ref().map(|filled| filled.replacements);
                 let is_news = |filled: &Option<Filled>| {
-                    filled.as_ref().is_none_or(|filled| filled.response.meta.index > read.options.min_index)
+                    filled.as_ref().is_none_or(|filled| {
+                        filled.response.meta.index > read.options.min_index
+                            || Some(filled.replacements) != seen
+                    })
                 };
                 // Nothing newer in time is an answer too: what there is.
                 let _ = tokio::time::timeout_at(end, updates.wait_for(is_news)).await;
@@ -97,6 +101,14 @@ impl AgentCache {
         let key = read.key(0);
         let hash = key.hash(&self.state);
         let entry = self.entries.lock().insert((hash, overload::current::caller()), &key, response.clone());
+        if entry.current.borrow().is_none() && response.meta.index <= read.options.min_index {
+            // The cache has no room, so no later request would wait either.
+            drop(response);
+            return match server.query.query(read.query.clone(), read.options.clone()).await {
+                Ok(response) => read.show_in_turn(&response).await.with("x-cache", "MISS"),
+                Err(error) => read.fail(error),
+            };
+        }
         let follower = Follower::new(read.query.clone(), read.options.clone(), PACE, hash);
         let upkeep = keep_current(
             (self.entries.clone(), entry),

@@ -29,6 +29,8 @@ pub(super) struct Filled {
     pub(super) response: Arc<QueryResponse>,
     /// Since when it may be out of date; `None` while the refresher is at work.
     pub(super) lost: Option<Instant>,
+    /// Counts the changes that did not raise the index, such as those of permissions.
+    pub(super) replacements: u64,
     bytes: usize,
 }
 
@@ -107,20 +109,27 @@ impl Entries {
 
     fn fill(&mut self, entry: &Entry, response: Arc<QueryResponse>) {
         let bytes = response_bytes(&response.result) + entry.filter_bytes;
-        let old = entry.current.send_replace(Some(Filled { response, lost: None, bytes }));
+        let replacements = entry.current.borrow().as_ref().map_or(0, |old| {
+            let is_replaced =
+                response.meta.index <= old.response.meta.index && response.result != old.response.result;
+            old.replacements + u64::from(is_replaced)
+        });
+        let old = entry.current.send_replace(Some(Filled { response, lost: None, replacements, bytes }));
         self.resize(entry, old.map(|old| old.bytes), Some(bytes));
         while self.bytes > self.bytes_max || self.asked_once.len() + self.asked_again.len() > self.entries_max
         {
-            // The newest answer gets its chance to be asked for again, at the cost of the oldest.
-            let others = || {
-                let by_age = self.asked_once.iter().rev().chain(self.asked_again.iter().rev());
-                by_age.map(|(_, other)| other).filter(|other| other.hash != entry.hash)
-            };
+            // The newest answer gets its chance to be asked for again, but not at the cost of a caller that has less.
+            let by_age = self.asked_once.iter().rev().chain(self.asked_again.iter().rev());
+            let mut others =
+                by_age.map(|(_, other)| other).filter(|other| other.hash != entry.hash).peekable();
+            if others.peek().is_none() {
+                break;
+            }
             let most = self.shares.values().max();
-            let oldest =
-                others().find(|other| self.shares.get(&other.caller) == most).or_else(|| others().next());
-            let Some(oldest) = oldest.cloned() else { break };
-            self.remove(&oldest);
+            match others.find(|other| self.shares.get(&other.caller) == most).cloned() {
+                Some(oldest) => self.remove(&oldest),
+                None => return self.remove(entry),
+            }
         }
     }
 
@@ -165,10 +174,15 @@ mod tests {
         assert!(entries.find(0, &key).is_some() && entries.find(1, &key).is_none());
 
         entries.update(&used, answer(100));
+        entries.update(&used, answer(100));
+        assert_eq!(used.current.borrow().as_ref().unwrap().replacements, 2, "other rows at the same index");
         for hash in 100..200 {
             entries.insert((hash, Some(1)), &key, answer(100));
             entries.find(hash, &key).unwrap();
         }
         assert!(entries.find(0, &key).is_some(), "a flood that asks twice evicts its own answers");
+
+        let large = entries.insert((200, Some(2)), &key, answer(950));
+        assert!(large.current.borrow().is_none() && entries.bytes == 1000, "a large answer evicts itself");
     }
 }

@@ -403,6 +403,16 @@ async fn the_agents_cache() {
 }
 
 #[tokio::test]
+async fn a_repeated_stale_read_has_the_current_distance_from_the_leader() {
+    let s = server().await;
+    for expected in [("true", "7"), ("false", "9000")] {
+        let a = s.ask("GET", "/v1/health/service/web?stale", "").await;
+        assert_eq!(a.header("x-consul-knownleader").zip(a.header("x-consul-lastcontact")), Some(expected));
+    }
+    assert_eq!(s.state.asked.lock().len(), 1);
+}
+
+#[tokio::test]
 async fn a_watch_by_events_survives_failures_and_a_restored_state() {
     let s = server().await;
     let mut c = s.connect().await;

@@ -119,6 +119,9 @@ impl rpc::Reader for MockState {
         let known = options.min_index == 0 && options.datacenter.is_none();
         known.then(|| rpc::Version { state: *self.index.borrow(), rights: 0 })
     }
+    fn contact_now(&self, _options: &QueryOptions) -> Option<rpc::Contact> {
+        Some(rpc::Contact { known_leader: false, last_contact: Duration::from_secs(9) })
+    }
 }
 
 impl rpc::Writer for MockState {
