@@ -56,6 +56,9 @@ struct Flags {
     /// Servers per datacenter.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     servers: u8,
+    /// Client agents in the first datacenter. Each gets as many of the workload's clients as a server.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=9))]
+    client_agents: u8,
     /// The binary to test; by default `PRAETOR_BINARY`, or this workspace's, which is built first.
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -591,6 +594,7 @@ fn sweep(flags: &Flags) -> Result<u8> {
         let setup = |name: &str| Setup {
             ours,
             servers: usize::from(flags.servers),
+            clients: usize::from(flags.client_agents),
             fault: task.fault,
             spaces: capabilities.net.is_none(),
             seed,

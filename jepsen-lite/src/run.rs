@@ -153,7 +153,12 @@ pub fn run(
     shared.forward = !workload.is_global();
     let mut first = Worker::new(&shared, 0, 0, plan.seed);
     workload.prepare(&mut first)?;
-    let clients = CLIENTS * cluster.setup().datacenter_size();
+    let at_servers = CLIENTS * cluster.setup().datacenter_size();
+    let clients = at_servers + CLIENTS * cluster.clients.len();
+    let home = |id: usize| match id.checked_sub(at_servers) {
+        None => id % cluster.servers.len(),
+        Some(n) => cluster.servers.len() + n / CLIENTS,
+    };
     let end = Instant::now() + plan.time;
     let over = || Instant::now() >= end || interrupted();
     let events = parking_lot::Mutex::new(Vec::new());
@@ -180,7 +185,7 @@ pub fn run(
                 scope.spawn(move || {
                     // Enter the clients' namespace.
                     cluster.net.as_ref().map_or(Ok(()), crate::net::Net::enter)?;
-                    let mut worker = Worker::new(shared, id, id % cluster.servers.len(), plan.seed);
+                    let mut worker = Worker::new(shared, id, home(id), plan.seed);
                     while !worker.stopped() {
                         workload.step(&mut worker);
                         worker.rest();

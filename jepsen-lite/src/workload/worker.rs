@@ -2,7 +2,7 @@
 
 use crate::{
     client::{Client, Done, Reply},
-    cluster::Cluster,
+    cluster::{Cluster, Server},
     history::{Call, Outcome},
     ops::Op,
 };
@@ -157,9 +157,10 @@ impl<'a> Worker<'a> {
         interpret: impl FnOnce(Reply, Option<u32>) -> CallRecord,
     ) -> CallRecord {
         let path = &self.route(path);
-        // Record which run of the server process (its epoch) responds. This is unknown if the request is forwarded to the primary
-        // datacenter.
-        let before = self.shared.cluster.agent(self.server).epoch().filter(|_| !self.is_forwarded());
+        // Record which run of the server process (its epoch) responds. This is unknown if the request passes a client agent, or is
+        // forwarded to the primary datacenter.
+        let server = self.shared.cluster.servers.get(self.server).filter(|_| !self.is_forwarded());
+        let before = server.and_then(Server::epoch);
         let start = self.shared.now();
         let mut send = || match self.over {
             Some(over) if over() => Reply::NotSent("out of time".into()),

@@ -21,8 +21,12 @@ fn guarantees_hold(workload: &str, nemesis: Nemesis) -> Result<()> {
     let (seconds, seed) = (harness::number("PRAETOR_ATTACK_SECONDS", 30), harness::seed());
     let dir = harness::scratch("test-")?;
     let capabilities = Capabilities::probe(dir.path());
-    let setup =
-        Setup { spaces: capabilities.net.is_none(), seed, ..Setup::new(binary()?, dir.path().join("data")) };
+    let setup = Setup {
+        spaces: capabilities.net.is_none(),
+        clients: 1,
+        seed,
+        ..Setup::new(binary()?, dir.path().join("data"))
+    };
     let workload = *workload::of(workload)?.first().context("no workload")?;
     let plan = Plan::new(Duration::from_secs(seconds), seed);
     let outcomes = match attack(&setup, workload, &nemesis.into(), &plan, &capabilities, false, &|| false)? {
