@@ -77,7 +77,7 @@ pub(crate) fn start_grpc(
 ) -> Xds {
     let config = base.config.load();
     let seed = base.world.seed.fork("proxies").next_u64();
-    let (query, clock) = (Arc::new(backends.streams.clone()), base.world.clock.clone());
+    let (query, clock) = (Arc::new(backends.streams.for_rows()), base.world.clock.clone());
     let [file, directories] = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| std::env::var(name).ok());
     let host = tls::HostAuthorities::at(file.as_deref(), directories.as_deref());
     // Load the host's root CAs only if gRPC is enabled, because only Envoy needs them and it connects over gRPC.

@@ -58,6 +58,12 @@ impl Store {
         self.kv.read(tenancy, |table| table.changes(prefix, since)).ok_or(Gap::Compacted)
     }
 
+    /// The index to which reaping tombstones has raised a listing of keys, although none of them has changed. 0 for other listings.
+    pub fn reaped_index(&self, listing: &Query) -> u64 {
+        let (Query::KvList { tenancy, .. } | Query::KvKeys { tenancy, .. }) = listing else { return 0 };
+        self.kv.read(tenancy, |table| table.reaped())
+    }
+
     /// Iterates over the KV entries under a prefix, in key order.
     pub fn keys_under<'a>(
         &'a self,

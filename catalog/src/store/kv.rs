@@ -415,6 +415,10 @@ impl KvTable {
         [&self.by_expiry, &self.by_delay].into_iter().filter_map(|set| Some(set.get_max()?.0)).max()
     }
 
+    /// The highest tombstone that was forgotten.
+    pub fn reaped(&self) -> u64 {
+        self.reaped
+    }
     /// Forgets deletions up to an index.
     pub fn reap(&mut self, up_to: u64) {
         while let Some((at, key)) = self.by_age.get_min().filter(|(at, _)| *at <= up_to).cloned() {

@@ -135,6 +135,24 @@ pub fn encode_sized<T: Serialize + ?Sized>(bytes: usize, value: &T) -> Result<Ve
     Ok(out)
 }
 
+/// The message of `value` with another last field, given as its own message from [`encode`]. That field is `placeholder` in `value`, and
+/// no part of `value` may be an extensible record.
+///
+/// # Errors
+/// [`CodecError::Encode`] when `value` has no binary form or does not end with `placeholder`, or `last` is empty.
+pub fn encode_with_last<T: Serialize, L: Serialize>(
+    value: &T,
+    placeholder: &L,
+    last: &[u8],
+) -> Result<Vec<u8>, CodecError> {
+    let (whole, end) = (encode(value)?, encode(placeholder)?);
+    let (head, (format, last)) = whole[1..]
+        .strip_suffix(&end[1..])
+        .zip(last.split_first())
+        .ok_or_else(|| CodecError::Encode("the last field cannot be replaced".into()))?;
+    Ok([&[*format], head, last].concat())
+}
+
 /// A message for programs that understand `format` and all fields of `value`: others refuse it by its first byte.
 ///
 /// # Errors

@@ -146,6 +146,13 @@ impl<'a> Evaluation<'a> {
                 found
             }
         };
+        if let (Source::Store(store, _), Query::Changes(query), QueryResult::Changes(changes)) =
+            (source, query, &mut result)
+            && options.min_index == 0
+            && changes.is_unchanged()
+        {
+            changes.modified = store.reaped_index(&query.listing);
+        }
         let rights = match source {
             Source::Store(store, caller) => {
                 if !options.near.is_empty() {

@@ -1,5 +1,6 @@
 //! The server port: accepts connections and answers requests.
 
+mod encoded;
 mod newcomer;
 mod requests;
 
@@ -10,6 +11,7 @@ use crate::{
     tunnel::Sinks,
 };
 use bytes::Bytes;
+use encoded::EncodedChanges;
 use overload::Governor;
 use requests::{Connection, read_requests};
 use runtime::{BoxFuture, Listener, Stream, Tasks};
@@ -117,6 +119,7 @@ impl PortLimits {
 struct Door {
     tls: Arc<Tls>,
     meter: Arc<ServerMeter>,
+    changes: Arc<EncodedChanges>,
     /// How long a fresh connection may take to say what it is, with its handshake.
     limit: Duration,
     sinks: Sinks,
@@ -183,6 +186,7 @@ pub fn serve(
     let door = Arc::new(Door {
         tls,
         meter: Arc::new(meter),
+        changes: Arc::default(),
         limit: limits.handshake_timeout,
         sinks,
         control: tasks.control(),
@@ -296,7 +300,13 @@ async fn serve_connection(
     let origin = Origin { address: from.ip(), standing };
     let (read, write) = tokio::io::split(stream);
     let (answers, writer) = Link::new(Framing::Whole);
-    let connection = Arc::new(Connection { answers, handler, origin, meter: door.meter.clone() });
+    let connection = Arc::new(Connection {
+        answers,
+        handler,
+        origin,
+        meter: door.meter.clone(),
+        changes: door.changes.clone(),
+    });
     tokio::select! {
         r = read_requests(read, connection, &peer, carries_log, refuse) => r,
         r = writer.run(write, || {}) => r,

@@ -94,9 +94,15 @@ impl Streams {
         )
     }
 
-    /// The same reader for DNS, which also knows the names that do not exist. The index of such an answer means nothing.
+    /// The same reader for those who use only the rows. It may say that ACLs have hidden some although none would have been selected.
+    #[must_use]
+    pub fn for_rows(&self) -> Self {
+        Self(self.0.clone(), Precision::Rows)
+    }
+
+    /// Like [`Self::for_rows`], but it also knows the names that do not exist. The index of such an answer means nothing.
     pub fn for_dns(&self) -> Arc<dyn Reader> {
-        Arc::new(names::DnsReader(Self(self.0.clone(), Precision::Rows)))
+        Arc::new(names::DnsReader(self.for_rows()))
     }
 
     /// What is followed now.
@@ -141,11 +147,10 @@ impl Streams {
         key: Box<Key>,
         query: &Query,
         options: &QueryOptions,
-        precision: Precision,
     ) -> Result<SharedResponse, RequestError> {
         current::name(|| name_of_query(query));
         let (begun, blocks) = (Instant::now(), options.min_index > 0);
-        let is_exact = |stream: &Stream| precision.admits(stream, options);
+        let is_exact = |stream: &Stream| self.1.admits(stream, options);
         let mut min_index = options.min_index;
         if let Some(stream) = self.join(&key, blocks).filter(|stream| is_exact(stream))
             && let Some(response) = asking::Read::new(&self.0, &stream, query, options).run().await
@@ -197,7 +202,7 @@ impl Reader for Streams {
             return self.0.reader.query(query, options);
         };
         Box::pin(async move {
-            let shared = self.read(key, &query, &options, Precision::Rows).await?;
+            let shared = self.read(key, &query, &options).await?;
             current::turn_if_costly(shared.bytes()).await?;
             Ok(shared.into_owned())
         })
@@ -219,7 +224,7 @@ impl Reader for Streams {
         options: &'a QueryOptions,
     ) -> Option<BoxFuture<'a, Result<SharedResponse, RequestError>>> {
         match self.key(query, options) {
-            Some(key) => Some(Box::pin(self.read(Box::new(key), query, options, self.1))),
+            Some(key) => Some(Box::pin(self.read(Box::new(key), query, options))),
             None => self.0.service.query_shared(query, options),
         }
     }

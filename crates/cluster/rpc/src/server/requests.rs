@@ -1,6 +1,6 @@
 //! Reads the requests of one connection, and answers each in a task of its own.
 
-use super::{Handler, Origin, ServerMeter};
+use super::{EncodedChanges, Handler, Origin, ServerMeter};
 use crate::{
     calls::{UPSTREAM, Upstream},
     conn::read_more,
@@ -33,7 +33,8 @@ use tokio::{
 use types::{
     RequestError, Str, codec,
     codec::CodecError,
-    format::{RELAYED, TAGGED, of_message},
+    format::{FORMAT, RELAYED, TAGGED, of_message},
+    query::Query,
 };
 
 /// Requests in flight on one connection (blocking queries of a busy client agent among them).
@@ -47,6 +48,7 @@ pub(super) struct Connection {
     pub(super) handler: Arc<dyn Handler>,
     pub(super) origin: Origin,
     pub(super) meter: Arc<ServerMeter>,
+    pub(super) changes: Arc<EncodedChanges>,
 }
 
 /// `carries_log` is set by the first Raft request.
@@ -57,7 +59,7 @@ pub(super) async fn read_requests(
     carries_log: &AtomicBool,
     refuse: impl Fn(&str, &str) -> io::Error,
 ) -> io::Result<()> {
-    let Connection { answers, handler, origin, meter } = &*connection;
+    let Connection { answers, handler, origin, meter, .. } = &*connection;
     let mut buf = BytesMut::new();
     // Dropped with the connection, which ends what its caller can no longer hear.
     let mut running: JoinSet<u64> = JoinSet::new();
@@ -180,6 +182,11 @@ impl Connection {
     /// Answers a request of `bytes`, and returns its ID.
     async fn answer(self: Arc<Self>, id: u64, envelope: Box<Envelope>, bytes: usize) -> u64 {
         let renewal = matches!(envelope.body, Body::RenewSession { .. }).then(Instant::now);
+        let listing = if let Body::Query { query: Query::Changes(query), .. } = &envelope.body {
+            Some(self.handler.governor().hash(&query.listing))
+        } else {
+            None
+        };
         let answer = match self.admit(&envelope.body, bytes).await {
             Ok(()) => self.handler.handle_from(self.origin, *envelope).await,
             Err(shed) => Err(shed),
@@ -187,7 +194,7 @@ impl Connection {
         if let Some(begun) = renewal {
             self.meter.renewals.record_duration(begun.elapsed());
         }
-        let response = self.encode(answer);
+        let response = self.encode(answer, listing);
         // A closed channel means that the connection is gone.
         let _ = self.answers.send(Kind::Response, id, response).await;
         id
@@ -209,7 +216,8 @@ impl Connection {
         current::turn_if_costly(0).await
     }
 
-    fn encode(&self, answer: Answer) -> Bytes {
+    /// `listing` is the hash of what a change query follows.
+    fn encode(&self, answer: Answer, listing: Option<u64>) -> Bytes {
         if answer.is_err() {
             self.meter.errors.incr();
         }
@@ -221,7 +229,9 @@ impl Connection {
             current::exempt();
         }
         let format = self.answers.peer_format();
-        let response = current::hold(encode_answer(answer, format))
+        let shared =
+            listing.filter(|_| format == FORMAT).and_then(|listing| self.changes.encode(listing, &answer));
+        let response = current::hold(shared.unwrap_or_else(|| encode_answer(answer, format)))
             .unwrap_or_else(|shed| encode_answer(Err(shed), format));
         current::respond(response.len(), is_refused);
         response
@@ -268,7 +278,7 @@ pub(super) fn encode_answer(mut answer: Answer, reader: u8) -> Bytes {
         answer = Ok(Response::Autopilot(both.0.clone()));
     }
     // An older agent can also misread an entry without tagged fields.
-    if reader < types::format::FORMAT {
+    if reader < FORMAT {
         restrict(&mut answer);
     }
     // A buffer that grows leaves twice its size to the allocator.
@@ -314,7 +324,7 @@ mod tests {
         });
         let results = vec![TxnResult::Kv(entry, true); FRAME_BYTES_MAX >> 20];
         let response = CommandResponse::Txn(Box::new(TxnAnswer { results, errors: Vec::new() }));
-        let encoded = encode_answer(Ok(Response::Submit(1, response)), types::format::FORMAT);
+        let encoded = encode_answer(Ok(Response::Submit(1, response)), FORMAT);
         assert!(matches!(codec::decode::<Answer>(&encoded), Ok(Err(RequestError::Unknown))));
     }
 }

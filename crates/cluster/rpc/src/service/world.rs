@@ -104,7 +104,7 @@ impl Listener for Port {
 
 impl Net for Wire {
     fn listen(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        let (tx, rx) = mpsc::channel(16);
+        let (tx, rx) = mpsc::channel(1024);
         self.0.lock().insert(addr, tx);
         Box::pin(async move { Ok(Box::new(Port(addr, rx.into())) as Box<dyn Listener>) })
     }

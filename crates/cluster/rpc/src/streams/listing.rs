@@ -29,7 +29,7 @@ pub(super) struct Listing {
     pub(super) all: Arc<Found>,
     /// Its `rights` stay the same until the rows are listed anew, which a change of permissions causes.
     pub(super) version: Version,
-    /// The estimated memory of the rows.
+    /// The estimated memory of the rows and of all selections.
     pub(super) bytes: usize,
     /// By the hash of what they select.
     views: Mutex<VecDeque<(u64, Arc<Found>)>>,
@@ -47,10 +47,16 @@ fn with_folded_names(rows: QueryResult) -> QueryResult {
     QueryResult::Services(names.into_iter().map(|(name, tags)| (fold(&name), tags)).collect())
 }
 
+/// The most that a selection takes. It shares the records, and nothing is selected from keys.
+fn view_bytes(result: &QueryResult) -> usize {
+    let QueryResult::ServiceHealth(rows) = result else { return 0 };
+    rows.iter().map(|row| size_of_val(row) + size_of_val(&row.checks[..])).sum()
+}
+
 impl Listing {
     fn new(result: QueryResult, index: u64, filtered: bool, rights: u64) -> Arc<Self> {
         Arc::new(Self {
-            bytes: retained_bytes(&result),
+            bytes: retained_bytes(&result) + VIEWS_MAX * view_bytes(&result),
             all: Arc::new(Found { bytes: response_bytes(&result), result, index, filtered, rights }),
             version: Version { state: unique(), rights },
             views: Mutex::default(),

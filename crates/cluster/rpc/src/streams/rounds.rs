@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 use types::{
     RequestError,
-    changes::ChangesQuery,
+    changes::{ChangesQuery, Gap, Rows},
     query::{Consistency, Query, QueryMeta, QueryOptions, QueryResponse},
 };
 
@@ -175,8 +175,25 @@ impl Rounds {
         };
         let QueryResponse { meta, result } =
             self.streams.reader.query(Query::Changes(Box::new(query.clone())), options).await?;
-        let (changes, known) =
+        let (mut changes, known) =
             (query.interpret(result, meta.index), self.stream.state.lock().listing.clone());
+        // A server that lags, and has no leader to confirm that it does not, must not take the rows back.
+        if let (Rows::Full { gap: Some(Gap::Ahead), .. }, Some(listing)) = (&changes.rows, &known)
+            && !meta.known_leader
+            && self.epoch == Some(changes.epoch)
+        {
+            return Ok(Update {
+                listing: listing.clone(),
+                meta: QueryMeta { index: self.since, ..meta },
+                epoch: changes.epoch,
+            });
+        }
+        // Reaping has raised the index before, and the copy has it already.
+        if matches!(changes.rows, Rows::Delta { .. })
+            && known.as_ref().is_some_and(|known| changes.modified <= known.all.index.min(self.since))
+        {
+            changes.modified = 0;
+        }
         if !changes.is_unchanged() {
             // A new version copies the list of rows. It takes a turn, but is not shed.
             current::turn_for_write(known.as_ref().map_or(0, |known| known.all.bytes)).await;

@@ -1,6 +1,6 @@
 use super::{rounds::UNUSED_MAX, stream::LEASE, *};
 use crate::{
-    AccessConfig,
+    AccessConfig, Consensus as _,
     service::world::{HOLD, World, put},
 };
 use futures_util::{FutureExt as _, future::join_all};
@@ -142,14 +142,17 @@ fn rows(response: &QueryResponse) -> usize {
     response.result.row_ids().len()
 }
 
+fn agent(world: &World) -> (Arc<Counted>, Streams) {
+    let client = world.client([1, 2, 0]);
+    let counted = Arc::new(Counted(client.clone(), Mutex::default(), Mutex::default()));
+    (counted.clone(), Streams::new(client.clone(), (counted, client), Tasks::new(Shutdown::new()), true))
+}
+
 impl Site {
     /// `web` has three instances.
     async fn start() -> Self {
         let world = World::start_with(AccessConfig { enabled: true, ..AccessConfig::default() }).await;
-        let client = world.client([1, 2, 0]);
-        let counted = Arc::new(Counted(client.clone(), Mutex::default(), Mutex::default()));
-        let streams =
-            Streams::new(client.clone(), (counted.clone(), client), Tasks::new(Shutdown::new()), true);
+        let (counted, streams) = agent(&world);
         let bootstrap =
             Command::Acl(Box::new(AclCommand::Bootstrap { accessor: uuid(3), secret: root(), reset: None }));
         world.dc1(0).service.submit(None, &SecretToken::default(), bootstrap).await.unwrap();
@@ -397,16 +400,56 @@ async fn without_a_leader_only_linearizable_reads_fail_and_the_distance_is_true(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lagging_server_without_a_leader_takes_no_rows_back() {
+    let site = Site::start().await;
+    site.world.cut_off(site.world.dc1(2));
+    site.write(register(3, "web", "v1", "passing")).await;
+    let (index, proxy) = (site.follow(stale()).await, site.streams.for_rows());
+    site.world.elect("dc1", None);
+    site.counted.0.servers.set(&[site.world.dc1(2).at]);
+    site.world.kill(site.world.dc1(1));
+    let lookups = async {
+        for _ in 0..30 {
+            sleep(LEASE).await;
+            site.streams.query(web(), stale()).await.unwrap();
+        }
+    };
+    let (watched, ()) =
+        tokio::join!(timeout(WAIT / 2, proxy.query(web(), after(index, Consistency::Stale))), lookups);
+    assert!(watched.is_err(), "{watched:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_thousand_agents_resume_on_another_server_without_listing() {
+    let site = Site::start().await;
+    let index = site.follow(stale()).await;
+    let agents = Vec::from_iter((0..1000).map(|_| agent(&site.world)));
+    let options = after(index, Consistency::Default);
+    let watches = join_all(agents.iter().map(|(_, streams)| streams.query(web(), options.clone())));
+    let restart = async {
+        sleep(2 * LEASE).await;
+        assert!(site.world.dc1(1).hub.watchers() >= agents.len());
+        site.world.kill(site.world.dc1(1));
+        site.write(register(3, "web", "v1", "passing")).await
+    };
+    let (watched, written) = tokio::join!(watches, restart);
+    for (response, (counted, _)) in watched.into_iter().map(Result::unwrap).zip(&agents) {
+        assert_eq!((rows(&response), response.meta.index, counted.1.lock().listings), (4, written, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_token_loses_its_rows_with_its_permissions() {
     let site = Site::start().await;
     let index = site.follow(stale()).await;
     site.follow(QueryOptions { token: root(), ..stale() }).await;
+    let proxy = site.streams.for_rows();
     let watch_during = async |command| {
         let change = async {
             sleep(MOMENT).await;
             site.write(command).await;
         };
-        let watch = timeout(2 * MOMENT, site.streams.query(web(), after(index, Consistency::Default)));
+        let watch = timeout(2 * MOMENT, proxy.query(web(), after(index, Consistency::Default)));
         tokio::join!(watch, change)
             .0
             .unwrap()
@@ -510,6 +553,7 @@ fn step() -> impl Strategy<Value = Option<Command>> {
         2 => (0..4).prop_map(|n| Some(Command::Deregister(Deregister { node: format!("n{n}").into(), ..Deregister::default() }))),
         3 => (key(), 0..3_u64).prop_map(|(key, flags)| Some(put(key, flags))),
         1 => key().prop_map(move |key| kv(KvOp::Delete { key: key.into() })),
+        1 => Just(Some(Command::ReapTombstones { up_to: u64::MAX })),
         1 => pick(&[READS_ALL, READS_SOME]).prop_map(|rules| Some(grant(rules, false))),
         // The agent moves to another server.
         1 => Just(None),
@@ -544,8 +588,11 @@ proptest! {
         runtime.block_on(async {
             let site = Site::start().await;
             let (leader, dns) = (&site.world.dc1(0).service, site.streams.for_dns());
+            // Reaping raises the index of a prefix without waking anyone.
+            let is_reaped = steps.iter().any(|(command, _)| matches!(command, Some(Command::ReapTombstones { .. })));
             for (command, reader) in steps {
                 match command {
+                    Some(reap @ Command::ReapTombstones { .. }) => drop(site.world.dc1(0).consensus.propose(reap).await),
                     Some(command) => drop(site.write(command).await),
                     None => site.counted.0.servers.rebalance(),
                 }
@@ -557,11 +604,11 @@ proptest! {
                 };
                 for (query, options) in reads() {
                     let expected = leader.query(query.clone(), options.clone()).await.unwrap();
-                    let response = site.streams.query(query.clone(), QueryOptions { consistency, ..options.clone() }).await.unwrap();
+                    let response = site.streams.for_rows().query(query.clone(), QueryOptions { consistency, ..options.clone() }).await.unwrap();
                     assert_eq!(response.result, expected.result, "{query:?}");
-                    assert!(response.meta.index == expected.meta.index || is_empty(&expected.result), "{query:?}");
+                    assert!(response.meta.index == expected.meta.index || (consistency == Consistency::Stale && is_reaped) || is_empty(&expected.result), "{query:?}");
                     let options = QueryOptions { consistency, ..options };
-                    let shared = site.streams.query_shared(&query, &options).unwrap().await.unwrap().into_owned();
+                    let shared = site.streams.query(query.clone(), options).await.unwrap();
                     assert!(shared.meta.index == expected.meta.index || consistency == Consistency::Stale, "{query:?}");
                     assert_eq!((shared.meta.filtered_by_acls, shared.result), (expected.meta.filtered_by_acls, expected.result), "{query:?}");
                 }
