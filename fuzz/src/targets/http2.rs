@@ -1,6 +1,9 @@
 //! The adapters that read HTTP/2 frames before `h2` does.
 
-use crate::{fixture::simulate, input::parts};
+use crate::{
+    fixture::simulate,
+    input::{parts, split_once},
+};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http::{HeaderMap, Method, Uri};
@@ -73,7 +76,14 @@ pub(super) fn http2_transcoder(input: &[u8]) {
         sent.iter().map_while(|request| transcode(&mut transcoder, request, usize::MAX).ok()).collect();
     let mut after = accepted(&transcoded).into_iter();
     // After a rejected request, h2's own table may lack entries.
-    for mut before in accepted(&sent).into_iter().map_while(|request| request) {
+    for (mut before, transcoded) in accepted(&sent).into_iter().map_while(|request| request).zip(&transcoded)
+    {
+        // h2 drops a fragment unread. In a moved target, its control bytes are refused like any others.
+        if split_once(transcoded, b"praetor-target")
+            .is_some_and(|(_, value)| value.iter().skip(1).any(u8::is_ascii_control))
+        {
+            break;
+        }
         before.2.remove("praetor-target");
         let after = after.next().flatten().expect("the request is still accepted");
         assert!(after == before || after.2.contains_key("praetor-target"), "{before:?} became {after:?}");
