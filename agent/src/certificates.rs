@@ -105,17 +105,19 @@ fn report_expiry(base: &Base, warnings: &mut Warnings) {
     let Some(first) = own.iter().map(|c| c.not_after).min() else { return };
     base.metrics.gauge("agent.tls.cert.expiry", &[]).set((first - now) as f64);
     for cert in &own {
-        let (file, part) = (cert.file.display(), cert.part);
+        let (file, part, issuer) = (cert.file.display(), cert.part, cert.expiring_issuer.as_deref());
         match warnings.due(cert, now) {
             Some(Expiry::Near) => tracing::warn!(
                 part,
                 %file,
+                issuer,
                 hours = (cert.not_after - now) / 3600,
                 "certificate will expire soon, replace it"
             ),
             Some(Expiry::Past) => tracing::warn!(
                 part,
                 %file,
+                issuer,
                 "certificate has expired: others refuse this agent until it is replaced"
             ),
             Some(Expiry::Far) | None => {}
@@ -151,6 +153,7 @@ mod tests {
             names: String::new(),
             not_before: 0,
             not_after: days * DAY_S,
+            expiring_issuer: None,
         }
     }
 

@@ -65,5 +65,5 @@ pub(crate) fn own(
     let key =
         provider.key_provider.load_private_key(key).map_err(|_key| fail("its key type is not supported"))?;
     let key = certified(chain, key).map_err(|_other| fail("it does not match the private key"))?;
-    Ok(LocalIdentity { key, facts, file: SOURCE.into() })
+    Ok(LocalIdentity { key, facts, expiring_issuer: None, file: SOURCE.into() })
 }

@@ -123,6 +123,8 @@ pub(crate) fn walk(dir: &Path, out: &mut Vec<PathBuf>) -> Result<(), String> {
 pub(crate) struct LocalIdentity {
     pub(crate) key: CertifiedKey,
     pub(crate) facts: CertFacts,
+    /// The CA above it that expires first, if that is before the certificate itself.
+    pub(crate) expiring_issuer: Option<CertFacts>,
     pub(crate) file: PathBuf,
 }
 
@@ -146,8 +148,24 @@ pub(crate) fn own(part: &Part, provider: &CryptoProvider) -> Result<Option<Local
         .key_provider
         .load_private_key(key)
         .map_err(|_e| in_key("tls: failed to parse private key"))?;
+    let expiring_issuer = expiring_issuer(&facts, &chain[1..], part);
     let key = certified(chain, key).map_err(|_e| in_key("tls: private key does not match public key"))?;
-    Ok(Some(LocalIdentity { key, facts, file: cert_file.clone() }))
+    Ok(Some(LocalIdentity { key, facts, expiring_issuer, file: cert_file.clone() }))
+}
+
+/// Follows the issuers of `leaf` through its chain and the section's CAs. Of several with one name, as during a renewal, the newest counts.
+fn expiring_issuer(leaf: &CertFacts, chain: &[CertificateDer<'static>], part: &Part) -> Option<CertFacts> {
+    let trusted =
+        authority_texts(part).into_iter().flat_map(|pem| certificates(pem.as_bytes()).unwrap_or_default());
+    let mut known =
+        Vec::from_iter(chain.iter().cloned().chain(trusted).filter_map(|der| CertFacts::read(&der).ok()));
+    let mut name = leaf.issuer.clone();
+    let issuers = std::iter::from_fn(|| {
+        let issuer = known.extract_if(.., |ca| ca.subject == name).max_by_key(|ca| ca.not_after)?;
+        name.clone_from(&issuer.issuer);
+        Some(issuer)
+    });
+    issuers.min_by_key(|ca| ca.not_after).filter(|ca| ca.not_after < leaf.not_after)
 }
 
 /// Like `CertifiedKey::from_der`, but also supports X.509 v1 certificates and P-521 keys.

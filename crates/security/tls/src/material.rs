@@ -27,6 +27,8 @@ pub struct OwnCertificate {
     pub file: PathBuf,
     /// The certificate's names, comma-separated.
     pub names: String,
+    /// The subject of a CA above it that expires first. The times are then those of that CA.
+    pub expiring_issuer: Option<String>,
     /// The start of validity, in Unix seconds.
     pub not_before: i64,
     /// The end of validity, in Unix seconds.
@@ -180,8 +182,9 @@ impl Material {
                 part: part.name,
                 file: o.file.clone(),
                 names: o.facts.shown(),
-                not_before: o.facts.not_before,
-                not_after: o.facts.not_after,
+                expiring_issuer: o.expiring_issuer.as_ref().map(|ca| ca.subject.clone()),
+                not_before: o.expiring_issuer.as_ref().unwrap_or(&o.facts).not_before,
+                not_after: o.expiring_issuer.as_ref().unwrap_or(&o.facts).not_after,
             }));
         }
         let with_alpn = |config: Option<Arc<ServerConfig>>, protocols: &[&[u8]]| {

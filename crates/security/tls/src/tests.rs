@@ -403,6 +403,29 @@ fn load_errors_name_the_setting_and_file() {
     assert_eq!(tls(settings).own().len(), 2);
 }
 
+#[test]
+fn a_certificate_expires_with_the_newest_ca_of_its_issuers_name() {
+    let files = Files::new();
+    let expiry = |days: &[u32]| {
+        let ca = |days: &u32| {
+            let wanted = AgentCa {
+                domain: "consul",
+                common_name: "the same name",
+                cluster_id: "",
+                name_constraints: None,
+                days: (*days).into(),
+                serial: 1,
+                now: NOW,
+            };
+            agent_ca(&KeyPair::generate().unwrap(), &wanted).unwrap().cert_pem.to_string()
+        };
+        std::fs::write(files.path("a.pem"), String::from_iter(days.iter().map(ca))).unwrap();
+        let own = tls(files.strict("a", "a-server")).own().swap_remove(0);
+        ((own.not_after - NOW) / 86_400, own.expiring_issuer.is_some())
+    };
+    assert_eq!([&[3][..], &[3, 5], &[3, 100]].map(expiry), [(3, true), (5, true), (10, false)]);
+}
+
 /// Opens an enrollment connection from `client` to `server`, and returns both sides' results.
 async fn enroll(server: &Tls, client: &Tls) -> (Result<Peer, String>, Result<(), String>) {
     let (a, b) = tokio::io::duplex(64 << 10);
