@@ -39,6 +39,7 @@ impl Local for Program {
                     kind: &seen.kind(),
                     bytes: seen.bytes,
                     key: key.as_deref(),
+                    entry: None,
                     data: &data,
                 });
             });
@@ -46,7 +47,13 @@ impl Local for Program {
         }
         let walked = catalog::snapshot::walk(state, |seen| {
             let data = || seen.data().to_string();
-            each(&StateRecord { kind: seen.kind, bytes: seen.bytes, key: seen.key, data: &data });
+            each(&StateRecord {
+                kind: seen.kind,
+                bytes: seen.bytes,
+                key: seen.key,
+                entry: seen.entry(),
+                data: &data,
+            });
         });
         walked.map_err(|e| e.to_string())
     }

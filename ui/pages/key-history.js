@@ -1,9 +1,9 @@
 // @ts-check
-/** The versions of a key, with a diff and a revert for each. */
+/** The versions of a key, with a diff and a revert for each, and the revert of a whole folder. */
 
 import { encodeKey } from '../address.js';
 import { ask, read } from '../api.js';
-import { dialog, guarded, h, quantity, replace, table, time } from '../dom.js';
+import { dialog, field, guarded, h, input, quantity, replace, table, time } from '../dom.js';
 
 /** @typedef {{ Index: number, Deleted: boolean, Size: number, Time?: string, AccessorID?: string }} Version */
 
@@ -50,5 +50,57 @@ export function showHistory(key, writable, reverted) {
         versions.length > SHOWN && h('p.dim', null, `Showing the newest ${SHOWN} of ${versions.length} versions.`));
     })();
     return [list, detail, h('div.actions', null, h('button', { type: 'button', click: close }, 'Close'))];
+  });
+}
+
+/** @typedef {{ Index: number, Earliest: boolean, Complete: boolean, Restored: string[], Deleted: string[], Forgotten: string[], Failed: { Key: string, Error: string }[] }} Reverted */
+
+/** What a revert would change, or has changed, and what it leaves. @param {Reverted} result @param {boolean} isDone */
+function outcome({ Index, Earliest, Complete, Restored, Deleted, Forgotten, Failed }, isDone) {
+  const [restored, deleted] = [Restored, Deleted].map((keys) => quantity(keys.length, 'keys'));
+  const rows = [
+    ...Failed.map((one) => [one.Key, `not reverted: ${one.Error}`]),
+    ...Forgotten.map((key) => [key, 'no longer in the history']),
+    ...Deleted.map((key) => [key, 'delete']),
+    ...Restored.map((key) => [key, 'restore']),
+  ];
+  return [
+    h('p', null, isDone ? `Restored ${restored} and deleted ${deleted}.` : `Returning to index ${Index} restores ${restored} and deletes ${deleted}.`),
+    Earliest && h('p', null, 'No write at or before that time is on record, so the earliest known state is used.'),
+    !Complete && h('p.trouble', null, 'The history does not reach that far for all keys. Deleted ones may be missing from this list.'),
+    rows.length > 0 && table(['Key', 'Change'], rows.slice(0, SHOWN), 'Changes'),
+    rows.length > SHOWN && h('p.dim', null, `Showing ${SHOWN} of ${rows.length} keys.`),
+  ];
+}
+
+/** Returns the keys of a folder to an earlier state, after a preview. @param {string} folder */
+export function showUndo(folder) {
+  dialog(`Undo changes in ${folder || 'all keys'}`, (close) => {
+    const detail = h('div', { 'aria-live': 'polite' });
+    // A preview holds only for the input that it was made for.
+    const clear = () => replace(detail);
+    const at = input('at', new Date(Date.now() - 5 * 60000).toISOString().replace(/\.\d+/, ''), { input: clear });
+    const deletedOnly = input('deleted-only', '', { type: 'checkbox', checked: true, change: clear });
+
+    /** @param {Record<string, string>} params @returns {Promise<Reverted>} */
+    const revert = async (params) =>
+      (await ask(`kv-history/revert/${encodeKey(folder)}`, { method: 'PUT', params: { recurse: '', 'deleted-only': String(deletedOnly.checked), ...params } })).json();
+
+    async function preview() {
+      const plan = await revert({ at: at.value.trim(), 'dry-run': '' });
+      const count = plan.Restored.length + plan.Deleted.length;
+      const apply = guarded(detail, async () => {
+        replace(detail, h('p', null, 'Reverting…'));
+        replace(detail, outcome(await revert({ at: String(plan.Index) }), true));
+      });
+      replace(detail, outcome(plan, false), count > 0 && h('button.danger', { type: 'button', click: apply }, `Revert ${quantity(count, 'keys')}`));
+    }
+
+    return [
+      field('Return to', at, 'A time or an index. The folder must have a history.'),
+      h('label', null, deletedOnly, ' Only bring back deleted keys'),
+      detail,
+      h('div.actions', null, h('button', { type: 'button', click: guarded(detail, preview) }, 'Preview'), h('button', { type: 'button', click: close }, 'Close')),
+    ];
   });
 }

@@ -6,7 +6,7 @@ import { Failure, ask, live, may, read, scope, settings } from '../api.js';
 import { confirmed, copy, dialog, download, facts, field, guarded, h, input, overtaken, quantity, replace, saved, time, trouble } from '../dom.js';
 import { editor } from '../editor.js';
 import { list } from '../list.js';
-import { showHistory } from './key-history.js';
+import { showHistory, showUndo } from './key-history.js';
 
 /** @typedef {{ Key: string, Value: string | null, Flags: string, ModifyIndex: number, LockIndex: number, Session?: string, ExpirationTime?: string }} Entry */
 
@@ -239,7 +239,7 @@ async function tree(folder, { signal, again }) {
   return {
     title: folder || 'Key/Value', stop: keys.stop,
     node: h('div', null, folder && crumbs(folder), h('h1', null, folder || 'Key/Value'), note,
-      h('div.actions', null, can ? link(at(`${folder}create`), 'Create key') : replica || h('span.dim', null, `Writing here requires key_prefix "${folder}" = "write".`), can && folder && h('button.danger', { type: 'button', click: remove }, 'Delete folder'), h('button', { type: 'button', click: save }, 'Export'), can && [file, h('button', { type: 'button', click: () => file.click() }, 'Import')], h('label.check', null, box, 'Include subfolders')), keys.node),
+      h('div.actions', null, can ? link(at(`${folder}create`), 'Create key') : replica || h('span.dim', null, `Writing here requires key_prefix "${folder}" = "write".`), can && folder && h('button.danger', { type: 'button', click: remove }, 'Delete folder'), can && !ODD.test(folder) && h('button', { type: 'button', click: () => showUndo(folder) }, 'Undo changes'), h('button', { type: 'button', click: save }, 'Export'), can && [file, h('button', { type: 'button', click: () => file.click() }, 'Import')], h('label.check', null, box, 'Include subfolders')), keys.node),
   };
 }
 

@@ -18,6 +18,11 @@ pub struct Seen<'a> {
 }
 
 impl Seen<'_> {
+    /// The KV entry, if this is one.
+    pub fn entry(&self) -> Option<&types::record::KvEntry> {
+        if let Record::Kv(entry) = self.record { Some(entry) } else { None }
+    }
+
     /// The record in JSON. Private keys and peering secrets are left out.
     pub fn data(&self) -> Value {
         let whole = |record: &Record| match lowest(FIRST, || serde_json::to_value(record)).0 {

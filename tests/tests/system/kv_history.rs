@@ -91,3 +91,59 @@ fn a_server_that_is_lost_in_a_restart_does_not_prevent_a_purge() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_prefix_returns_to_an_index_and_a_backup_has_its_keys() -> Result<()> {
+    let cluster = secured::start(1, |_| {})?;
+    let client = &cluster.nodes[1];
+    let kv = |args: &[&str]| {
+        let (command, rest) = args.split_at(if args[0] == "history" { 2 } else { 1 });
+        run(client, MANAGEMENT, &[&["kv"], command, &["-namespace=team"], rest].concat())
+    };
+    let set = |key: &str, value: &str| {
+        ask(client, "PUT", &format!("/v1/kv/app/{key}?ns=team&flags=7"), value, MANAGEMENT)
+    };
+    let keys = || get(client, "/v1/kv/app/?keys&ns=team");
+    for n in 0..300 {
+        set(&format!("many/{n}"), "old")?;
+    }
+    kv(&["history", "enable", "-max-versions=4", "app/"])?;
+    for key in ["changed", "busy", "secret"] {
+        set(key, "old")?;
+    }
+    let at = get(client, "/v1/kv/app/secret?ns=team")?[0]["ModifyIndex"].to_string();
+    let (exported, file) =
+        (kv(&["export", "app/"])?, cluster.dir().join("backup.snap").display().to_string());
+    run(client, MANAGEMENT, &["snapshot", "save", &file])?;
+    ensure!(kv(&["delete", "-recurse", "-dry-run", "app/many/1"])?.lines().count() == 111);
+    kv(&["delete", "-recurse", "app/many/"])?;
+    for key in ["changed", "added", "secret", "many/7"] {
+        set(key, "new")?;
+    }
+
+    let revert =
+        |more: &[&str]| kv(&[&["history", "revert", "-recurse", "-to", &at], more, &["app/"]].concat());
+    ensure!(revert(&["-dry-run"])?.contains("delete app/added\nWould restore 302 keys and delete 1 key"));
+    ensure!(keys()? == json!(["app/added", "app/busy", "app/changed", "app/many/7", "app/secret"]));
+    let path = format!("/v1/kv-history/revert/app/?ns=team&recurse&at={at}");
+    refused(client, ("PUT", &path, ""), &secured::token(client, "writer", RULES)?.secret, 403, "key:read")?;
+    refused(client, ("PUT", &path.replace("app/", "a"), ""), MANAGEMENT, 400, "No history is kept")?;
+    ensure!(revert(&["-deleted-only"])?.contains("Restored 299 keys and deleted 0 keys"));
+    ensure!(revert(&[])?.contains("Restored 3 keys and deleted 1 key"));
+    ensure!(revert(&[])?.contains("Restored 0 keys and deleted 0 keys"));
+    ensure!(kv(&["export", "app/"])? == exported);
+    let content = |text: &str| {
+        serde_json::from_str(text).map(|rows| ["/key", "/value", "/flags"].map(|field| column(&rows, field)))
+    };
+    ensure!(content(&kv(&["export", "-snapshot", &file, "app/"])?)? == content(&exported)?);
+    ensure!(run(client, MANAGEMENT, &["kv", "export", "-snapshot", &file, "app/"])?.trim() == "[]");
+
+    for n in 0..5 {
+        set("busy", &n.to_string())?;
+    }
+    // Once a version is lost, the first record of a key no longer shows that it did not exist before.
+    let result = ask(client, "PUT", &path, "", MANAGEMENT)?;
+    ensure!(result["Forgotten"] == json!(["app/added", "app/busy"]), "{result}");
+    ensure!(result["Complete"] == false && revert(&[]).is_err(), "{result}");
+    Ok(())
+}

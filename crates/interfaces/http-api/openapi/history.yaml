@@ -75,15 +75,21 @@ operations:
       "410": *gone
   PUT /v1/kv-history/revert/{key}:
     id: history_revert
-    summary: Give a key the value and flags that it had at an index
-    about: This is an ordinary write with check-and-set. It deletes a key that did not exist then.
+    summary: Give a key, or all keys under a prefix, the value and flags that they had at an index
+    about: >-
+      This is an ordinary write with check-and-set. It deletes a key that did not exist then. With `recurse`, it takes several
+      transactions, and can be repeated after an interruption.
     acl: key:write on the key
     params:
-      key: string | The key.
-      to!: uint64 | The index.
+      key: string | The key, or with `recurse` the prefix.
+      to: uint64 | The index. Required without `recurse`.
+      recurse: flag | Revert all keys under the prefix, which one history must cover.
+      at: string | With `recurse`, the index or a time in RFC 3339. Required then.
+      deleted-only: flag | With `recurse`, write only the keys that are missing now.
+      dry-run: flag | With `recurse`, change nothing.
       cas: uint64 | The key's current `ModifyIndex`, or 0 if it is deleted. By default the one at the start of the request.
     responses:
-      "200": boolean | False if `cas` did not match.
+      "200": boolean or KVReverted | False if `cas` did not match. With `recurse`, what was changed.
       "410": *gone
 
 objects:
@@ -113,3 +119,18 @@ objects:
     about: The result of a purge.
     fields:
       Purged!: uint64 | The number of versions that were removed.
+  KVReverted:
+    about: The result of reverting a prefix.
+    fields:
+      Index!: uint64 | The index that the keys were returned to.
+      Earliest!: boolean | Whether no write at or before the given time is on record, so that the earliest known state was used.
+      Complete!: boolean | Whether all writes after `Index` are on record. Otherwise deleted keys may be missing from every list.
+      Restored!: string[] | The keys that got their earlier value.
+      Deleted!: string[] | The keys that did not exist then.
+      Forgotten!: string[] | The keys whose earlier state is no longer known. They are unchanged.
+      Failed!: KVRevertFailure[] | The keys that could not be written.
+  KVRevertFailure:
+    about: A key that was not reverted, for example because it was written meanwhile.
+    fields:
+      Key!: string | The key.
+      Error!: string | The reason.

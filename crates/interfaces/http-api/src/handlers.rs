@@ -94,6 +94,8 @@ const HELD: Rules = Rules { owner: Owner::Any, ..AGENT };
 const URGENT: Rules = Rules { urgent: true, ..AGENT };
 /// Takes a service of this agent out of the catalog.
 const WITHDRAW: Rules = Rules { urgent: true, ..HELD };
+/// Has the servers remove an instance or end a session.
+const REMOVAL: Rules = Rules { urgent: true, ..SERVERS };
 /// Access control, which is a 401 while it is off.
 const ACCESS: Rules = Rules { acl: true, ..OWNERS };
 /// The same, asked of this agent.
@@ -204,7 +206,7 @@ pub(crate) const TABLE: &[Route] = routes! {
     AGENT     "/v1/agent/connect/ca/leaf/" => Get ITEMS wait(connect::leaf);
 
     SERVERS   "/v1/catalog/register" => Put THERE wait(catalog::register);
-    SERVERS   "/v1/catalog/deregister" => Put THERE wait(catalog::deregister);
+    REMOVAL   "/v1/catalog/deregister" => Put THERE wait(catalog::deregister);
     SERVERS   "/v1/catalog/datacenters" => Get OPEN wait(catalog::datacenters);
     LISTING   "/v1/catalog/nodes" => Get THERE Read(catalog::nodes, catalog::show, Meta::ConsistencyAlways);
     LISTING   "/v1/catalog/services" => Get THERE Read(catalog::services, catalog::show, Meta::ConsistencyAlways);
@@ -325,7 +327,7 @@ pub(crate) const TABLE: &[Route] = routes! {
     ONE_QUERY "/v1/query/*/explain" => Get THERE Read(query::explain, query::show_executed, Meta::ConsistencyAlways);
 
     SERVERS   "/v1/session/create" => Put THERE wait(session::create);
-    SERVERS   "/v1/session/destroy/" => Put THERE wait(session::destroy);
+    REMOVAL   "/v1/session/destroy/" => Put THERE wait(session::destroy);
     RENEWAL   "/v1/session/renew/" => Put THERE wait(session::renew);
     SERVERS   "/v1/session/info/" => Get THERE Read(session::info, session::show, Meta::IndexAlways);
     SERVERS   "/v1/session/node/" => Get THERE Read(session::of_node, session::show, Meta::IndexAlways);

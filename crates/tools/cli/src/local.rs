@@ -82,6 +82,8 @@ pub struct StateRecord<'a> {
     pub bytes: u64,
     /// The key, if the record is a KV entry.
     pub key: Option<&'a str>,
+    /// The same entry, unless the snapshot is Consul's.
+    pub entry: Option<&'a types::record::KvEntry>,
     /// Encodes the record as JSON.
     pub data: &'a dyn Fn() -> String,
 }

@@ -48,7 +48,13 @@ impl crate::Local for Nothing {
         state.read_to_string(&mut text).map_err(|e| e.to_string())?;
         for key in text.lines() {
             let data = || format!("{{\"Key\":{key:?}}}");
-            each(&crate::StateRecord { kind: "KVS", bytes: key.len() as u64, key: Some(key), data: &data });
+            each(&crate::StateRecord {
+                kind: "KVS",
+                bytes: key.len() as u64,
+                key: Some(key),
+                entry: None,
+                data: &data,
+            });
         }
         Ok(())
     }

@@ -1,5 +1,7 @@
 //! `/v1/kv-history/*`: earlier versions of keys. Not in Consul.
 
+mod revert_tree;
+
 use super::{
     common::{ReplyFuture, configure, objects, read_once, unexpected, with_meta},
     kv::{self, NO_KEY},
@@ -97,6 +99,12 @@ pub(crate) fn diff<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
 
 pub(crate) fn revert<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
+        if ctx.flag("recurse")? {
+            return Box::pin(revert_tree::run(ctx)).await;
+        }
+        if let Some(name) = ["at", "deleted-only", "dry-run"].into_iter().find(|name| ctx.params.has(name)) {
+            return Err(HttpError::bad_request(format!("{name} needs recurse")));
+        }
         let (to, cas) = (index(ctx, "to")?, optional_index(ctx, "cas")?);
         let index = entry_at(ctx, CURRENT).await?.map_or(0, |entry| entry.index.modify);
         if cas.is_some_and(|cas| cas != index) {

@@ -190,6 +190,20 @@ await button('Revert to this version');
 await sees('Move or copy');
 assert.equal(await (await fetch(new URL('v1/kv/app/config/log?raw', OPEN))).text(), 'level = "mine"');
 
+// So can a deleted folder.
+const beforeDeletion = (await fetch(new URL('v1/kv/app/config/log', OPEN))).headers.get('X-Consul-Index');
+await fetch(new URL('v1/kv/app/config/?recurse', OPEN), { method: 'DELETE' });
+await goto('kv/app/config/');
+await button('Undo changes');
+await page.$eval('dialog input[name=at]', (box, index) => void (box.value = index), beforeDeletion);
+await button('Preview');
+await sees(`Returning to index ${beforeDeletion}`);
+await picture('undo');
+await page.click('dialog button.danger');
+await sees('and deleted 0 keys.');
+await button('Close');
+assert.equal(await (await fetch(new URL('v1/kv/app/config/log?raw', OPEN))).text(), 'level = "mine"');
+
 // Keyboard-only navigation.
 await goto('services');
 await sees('7 services');

@@ -1,5 +1,6 @@
 //! `kv delete`.
 
+use super::{counted, get::fetch, listed};
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
@@ -10,9 +11,10 @@ pub(crate) static COMMAND: Command = Command {
     path: "kv delete",
     synopsis: "Delete data from the KV store",
     usage: "[options] KEY_OR_PREFIX",
-    about: "Deletes a key, or all keys under a prefix.",
+    about: "Deletes a key, or all keys under a prefix. With -recurse, it reports on stderr how many keys the prefix had just before.",
     flags: &[
         Flag::new("cas", Kind::Bool, "Check-and-set: delete only if -modify-index matches."),
+        Flag::new("dry-run", Kind::Bool, "With -recurse, list the keys without deleting them."),
         Flag::new("modify-index", Kind::Uint, "Expected modify index for -cas."),
         Flag::new("recurse", Kind::Bool, "Delete all keys under the prefix."),
     ],
@@ -40,7 +42,21 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if cas && recurse {
         return Err(Failure::new("Cannot specify both -cas and -recurse!"));
     }
+    let is_dry_run = flags.bool("dry-run");
+    if is_dry_run && !recurse {
+        return Err(Failure::new("Cannot specify -dry-run without -recurse!"));
+    }
     let client = session.client()?;
+    let keys = recurse.then(|| {
+        fetch::<Vec<String>>(&client, &key, Params::new().flag("keys", true)).map(Option::unwrap_or_default)
+    });
+    if is_dry_run {
+        let keys = keys.transpose()?.unwrap_or_default();
+        keys.iter().for_each(|key| session.io.say(listed(key)));
+        session.io.warn(format!("Would delete {}.", counted(keys.len())));
+        session.warn_if_filtered(&client);
+        return Ok(());
+    }
     let mut query = Params::new().flag("recurse", recurse);
     if cas {
         query = query.with("cas", index.to_string());
@@ -60,6 +76,13 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     } else {
         format!("Success! Deleted key: {key}")
     });
+    match keys {
+        Some(Ok(keys)) => session.io.warn(format!("Deleted {}.", counted(keys.len()))),
+        Some(Err(_unlisted)) => {
+            session.io.warn("The keys could not be listed beforehand, so their number is unknown.");
+        }
+        None => {}
+    }
     if !recurse && key.ends_with('/') {
         session.io.warn("Warning: any keys under this prefix remain. To delete them too, add -recurse.");
     }

@@ -77,16 +77,24 @@ pub(crate) static DIFF: Command = Command {
 
 pub(crate) static REVERT: Command = Command {
     path: "kv history revert",
-    synopsis: "Restore an earlier version of a key",
-    usage: "[options] -to INDEX KEY",
-    about: "Writes the value and flags that a key had at an index, or deletes it if it did not exist.",
+    synopsis: "Restore an earlier version of a key or a prefix",
+    usage: "[options] -to INDEX KEY_OR_PREFIX",
+    about: "Writes the value and flags that a key had at an index, or deletes it if it did not exist. With -recurse it does so for all keys\n\
+            under a prefix, can be repeated after an interruption, and exits with 2 if it could not revert everything.",
     flags: &[
+        Flag::new("deleted-only", Kind::Bool, "With -recurse, bring back only the keys that are missing."),
+        Flag::new("dry-run", Kind::Bool, "With -recurse, list the changes without making them."),
         Flag::new(
             "modify-index",
             Kind::Uint,
             "Check-and-set: the current index of the key, or 0 if it is deleted.",
         ),
-        Flag::new("to", Kind::Uint, "The index. Required."),
+        Flag::new("recurse", Kind::Bool, "Revert all keys under the prefix."),
+        Flag::new(
+            "to",
+            Kind::Text,
+            "The index, or with -recurse also a time such as 2026-01-31T09:00:00Z. Required.",
+        ),
     ],
     common: Common::ServerTenancy,
     run: revert,
@@ -184,6 +192,16 @@ fn diff(session: &mut Context<'_, '_>) -> Outcome {
 
 fn revert(session: &mut Context<'_, '_>) -> Outcome {
     let key = required_argument(session, "KEY")?;
+    if session.flags.bool("recurse") {
+        return super::revert_tree::run(session, &key);
+    }
+    if let Some(flag) = ["deleted-only", "dry-run"].into_iter().find(|flag| session.flags.bool(flag)) {
+        return Err(Failure::new(format!("Cannot specify -{flag} without -recurse!")));
+    }
+    if let Some(to) = session.flags.given("to").filter(|_| index(session, "to").is_empty()) {
+        return Err(Failure::new(format!("Error! Invalid -to {to:?}: expected an index"))
+            .advise("A time needs -recurse."));
+    }
     let query = required_index(session, "to")?.with_some("cas", &index(session, "modify-index"));
     let client = session.client()?;
     let answer = client.put(&format!("/v1/kv-history/revert/{key}"), client.scoped(query), "");

@@ -8,6 +8,7 @@ pub(super) mod history;
 pub(super) mod import;
 pub(super) mod put;
 pub(super) mod replication;
+mod revert_tree;
 
 use super::{Context, Failure, Outcome};
 use crate::{
@@ -32,6 +33,16 @@ fn required_argument(session: &Context<'_, '_>, name: &str) -> Result<String, Fa
         Some(given) if !given.is_empty() => Ok(key_argument(session)),
         _ => Err(Failure::new(format!("Error! Missing {name} argument"))),
     }
+}
+
+/// A number of keys, with the noun.
+fn counted(keys: usize) -> String {
+    format!("{keys} {}", if keys == 1 { "key" } else { "keys" })
+}
+
+/// A key for a list of one per line, with its control characters escaped.
+fn listed(key: &str) -> String {
+    key.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 /// Fetches a list of objects, and prints it as JSON or as a table of the given fields.

@@ -47,7 +47,7 @@ pub(crate) static DECODE: Command = Command {
 };
 
 /// Verifies an archive and extracts its state to an unnamed temporary file.
-fn open(path: &Path) -> Result<(Meta, File), Failure> {
+pub(crate) fn open(path: &Path) -> Result<(Meta, File), Failure> {
     let file = File::open(path).map_err(open_failed("opening", path))?;
     let bad = |e: String| {
         Failure::new(format!("Error reading snapshot: {e}"))
@@ -85,7 +85,7 @@ fn scratch(beside: &Path) -> io::Result<File> {
     Err(last.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
 }
 
-fn walk(local: &dyn Local, state: impl Read, mut each: impl FnMut(&StateRecord<'_>)) -> Outcome {
+pub(crate) fn walk(local: &dyn Local, state: impl Read, mut each: impl FnMut(&StateRecord<'_>)) -> Outcome {
     let mut state = BufReader::with_capacity(1 << 20, state);
     let walked = local.walk_state(&mut state, &mut each);
     walked.map_err(|e| Failure::new(format!("Error extracting snapshot data: {e}")))
