@@ -4,8 +4,24 @@ use crate::{base::Base, connections::Connections, convert, requests::Requests, s
 use authority::CaRotation;
 use leader::{Leader, MemberEvent};
 use membership::Members;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
+
+/// How long the leader waits for the gossip port of another server.
+const GOSSIP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Opens a connection and closes it.
+fn reaches_gossip(base: &Base) -> Box<leader::ReachesGossip> {
+    let (net, source) = (base.world.net.clone(), base.source());
+    Box::new(move |addr| {
+        let net = net.clone();
+        Box::pin(async move {
+            // Gossip over UDP goes on without descriptors.
+            let error = net.connect(source, addr, GOSSIP_PROBE_TIMEOUT).await.err();
+            error.is_none_or(|error| platform::process::is_out_of_descriptors(&error))
+        })
+    })
+}
 
 /// Starts the leader tasks. They are idle while this server is not the leader.
 pub(crate) fn start(
@@ -26,6 +42,8 @@ pub(crate) fn start(
             query: own.clone(),
             members: Arc::new(members),
             member_events,
+            reaches_gossip: reaches_gossip(base),
+            isolations: base.metrics.counter("leader.gossip_isolated", &[]),
             leadership: consensus.terms(&server.hub, tasks),
             membership: consensus.clone(),
             memory: server.pilot.clone(),

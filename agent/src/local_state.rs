@@ -68,6 +68,8 @@ pub(crate) async fn start(
         .await
         .map_err(|e| StartError::Setting(definitions::explain(&config, &e)))?;
     let state = local.clone();
+    membership::on_new_history(members, &base.tasks, move || state.sync_full_soon());
+    let state = local.clone();
     base.tasks.spawn_cancellable("sync on server join", async move {
         while additions.changed().await.is_ok() {
             state.server_added();

@@ -34,6 +34,7 @@ pub(crate) async fn start(
         seed: base.world.seed,
         tasks: control.clone(),
         raft: server.map(|server| server.consensus.raft().clone()),
+        restores: server.map(|server| server.hub.replacements()),
         service: service.clone(),
         datacenters: connections.datacenters.clone(),
         tunnels: connections.tunnels.clone(),

@@ -57,6 +57,7 @@ impl Server {
             }
         };
         log_leaders(base, &raft);
+        name_log(base, &raft, &hub);
         let (meter, addresses) = (LogMeter::new(metrics), connections.addresses.clone());
         Ok(Some(Self {
             consensus: RaftConsensus::start(raft, id.0, addresses, &connections.pool, meter, &control),
@@ -65,6 +66,19 @@ impl Server {
             replication: federation::Status::default(),
             dialer: connections.tunnels.as_ref().map(|(dialer, _)| dialer.clone()),
         }))
+    }
+}
+
+/// Tells `hub` the identity of the log, now or as soon as the servers have agreed on one.
+fn name_log(base: &Base, raft: &RaftHandle, hub: &Arc<ViewHub>) {
+    let (mut cluster, raft, hub) = (raft.cluster_id(), raft.clone(), hub.clone());
+    let name = move || raft.identity().map(|identity| hub.set_log_id(&identity.to_tag())).is_some();
+    if !name() {
+        base.tasks.spawn_cancellable("identity of the log", async move {
+            if cluster.wait_for(Option::is_some).await.is_ok() {
+                name();
+            }
+        });
     }
 }
 

@@ -40,6 +40,8 @@ mod replacements;
 mod shape;
 #[path = "sim/situations.rs"]
 mod situations;
+#[path = "sim/truth.rs"]
+mod truth;
 #[path = "sim/world.rs"]
 mod world;
 
@@ -62,6 +64,7 @@ const FAULTS: Script = |seed| Box::pin(history::of_faults(seed));
 const MOVES: Script = |seed| Box::pin(history::of_moves(seed));
 const REPLACEMENTS: Script = |seed| Box::pin(history::of_replacements(seed));
 const EXPIRY: Script = |seed| Box::pin(history::of_expiry(seed));
+const INCIDENTS: Script = |seed| Box::pin(history::of_incidents(seed));
 const STOPS: Script = |seed| Box::pin(history::of_stops(seed));
 const ONE_WAY_CUTS: Script = |seed| Box::pin(history::of_one_way_cuts(seed));
 
@@ -165,6 +168,11 @@ fn no_write_fails_when_a_server_stops_in_order() {
 #[test]
 fn requests_go_on_beside_a_broken_link_to_the_leader() {
     sweep(ONE_WAY_CUTS, &[]);
+}
+
+#[test]
+fn health_stays_true_during_an_incident() {
+    sweep(INCIDENTS, &[]);
 }
 
 #[test]

@@ -25,6 +25,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} elected more than 3 leaders in 15 minutes."
+      - alert: PraetorLeaderWithoutGossip
+        expr: increase(consul_leader_gossip_isolated[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} led while it was cut off from gossip, and marked nobody as failed. Check its gossip port."
       - alert: PraetorSlowFollower
         expr: consul_raft_leader_lastContact{quantile="0.9"} > 200
         for: 5m

@@ -23,8 +23,17 @@ function broken(checks, all) {
     bad.length > 100 && h('p.dim', null, `${bad.length - 100} more are not shown.`));
 }
 
+/** Names the servers that have answered Raft within the last second, but that gossip lists as failed. @param {any[]} all */
+function withoutGossip(all) {
+  const answering = all.filter((s) => !s.Leader && /^(0s|[\d.]+[mµn]s)$/.test(s.LastContact));
+  const names = answering.filter((s) => s.SerfStatus === 'failed').map((s) => s.Name);
+  if (names.length * 2 > answering.length) return h('p', null, mark('critical', 'The leader is cut off from gossip, so it marks no node as failed. Check its gossip port.'));
+  return names.length > 0 && h('p', null, mark('warning', `Answering Raft, but not gossip: ${names.join(', ')}. Check the gossip port.`));
+}
+
 /** @param {any} found */
 const servers = (found) => h('div', null,
+  withoutGossip(found.Servers || []),
   h('p', null, found.Healthy ? mark('passing', `Healthy; failure tolerance: ${found.FailureTolerance}`) : mark('critical', `Unhealthy; failure tolerance: ${found.FailureTolerance}`)),
   table(['Server', 'Status', 'Role', 'Address'], (found.Servers || []).map((/** @type {any} */ s) => [node(s.Name), mark(s.Healthy ? 'passing' : 'critical', s.Healthy ? 'healthy' : s.Disk ? `disk ${s.Disk.replace('-', ' ')}` : s.SerfStatus), s.Leader ? 'leader' : s.Voter ? 'voter' : 'non-voter', s.Address]), 'Servers'));
 

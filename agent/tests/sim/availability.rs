@@ -25,7 +25,7 @@ enum Event {
     Transfer,
 }
 
-fn leader(world: &World) -> usize {
+pub fn leader(world: &World) -> usize {
     let id = world.leader(PRIMARY).expect("it is healed").id();
     world.find(|host| host.id == id)[0]
 }

@@ -10,7 +10,7 @@ use crate::{
     nemesis::{Nemesis, Turns},
     replacements,
     shape::{Kind, Shape},
-    situations,
+    situations, truth,
     world::World,
 };
 use catalog::run_query;
@@ -121,6 +121,14 @@ pub async fn of_one_way_cuts(seed: u64) -> History {
     let mut rng = RngSeed::fixed(seed).fork("events");
     let (world, _logging) = available(seed, &mut rng).await;
     availability::across_one_way_cuts(&world, &mut rng).await;
+    end(&world).await
+}
+
+/// Runs a simulation in which the catalog is compared with what is true on the hosts, during an incident.
+pub async fn of_incidents(seed: u64) -> History {
+    let mut rng = RngSeed::fixed(seed).fork("events");
+    let (world, _logging) = available(seed, &mut rng).await;
+    truth::during_incident(&world, seed, &mut rng).await;
     end(&world).await
 }
 

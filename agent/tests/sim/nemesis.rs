@@ -389,10 +389,15 @@ pub async fn restore(world: &World) {
     if leader.read_point().await.is_err() {
         return;
     }
+    restore_from(world, &leader, (*leader.state()).clone()).await;
+}
+
+/// Replaces the state of `leader`'s datacenter with `backup`.
+pub async fn restore_from(world: &World, leader: &raft::RaftHandle, backup: catalog::Store) {
     world.note("restore");
     let id = types::Str::from(format!("restore {}", world.since.elapsed().as_millis()));
     let mut chunks = 0;
-    for data in catalog::snapshot::Writer::new((*leader.state()).clone()).collect::<Vec<_>>() {
+    for data in catalog::snapshot::Writer::new(backup).collect::<Vec<_>>() {
         if leader
             .propose(Command::RestoreChunk { id: id.clone(), at: chunks, data: data.into() })
             .await

@@ -26,6 +26,7 @@ const WINDOW: usize = 64 << 10;
 const RETRANSMIT: Duration = Duration::from_millis(200);
 /// Packet size in bytes for streams on a link with limited bandwidth.
 const SEGMENT: usize = 1500;
+const GOSSIP_PORT: u16 = 8301;
 
 type Packet = (Vec<u8>, SocketAddr);
 
@@ -55,6 +56,8 @@ struct State {
     cut: Vec<(IpAddr, IpAddr)>,
     /// Pairs of hosts, of which the first can use no connection that it opens to the second.
     firewalled: BTreeSet<(IpAddr, IpAddr)>,
+    /// Pairs of hosts, of which the first cannot reach the gossip port of the second.
+    without_gossip: BTreeSet<(IpAddr, IpAddr)>,
     paused: BTreeSet<IpAddr>,
     /// The bandwidth limit of each throttled host, in bits per second per link.
     bandwidth: BTreeMap<IpAddr, u64>,
@@ -67,6 +70,10 @@ struct State {
 }
 
 impl State {
+    fn drops_gossip(&self, from: IpAddr, to: SocketAddr) -> bool {
+        to.port() == GOSSIP_PORT && self.without_gossip.contains(&(from, to.ip()))
+    }
+
     fn are_running(&self, a: IpAddr, b: IpAddr) -> bool {
         !self.paused.contains(&a) && !self.paused.contains(&b)
     }
@@ -87,6 +94,7 @@ impl Net {
                 hosts: BTreeMap::new(),
                 cut: Vec::new(),
                 firewalled: BTreeSet::new(),
+                without_gossip: BTreeSet::new(),
                 paused: BTreeSet::new(),
                 bandwidth: BTreeMap::new(),
                 busy_until: BTreeMap::new(),
@@ -161,6 +169,11 @@ impl Net {
         self.change(|s| s.firewalled.extend([(caller, callee)]));
     }
 
+    /// Drops the datagrams and new connections from `from` to the gossip port of `to`.
+    pub fn block_gossip(&self, from: IpAddr, to: IpAddr) {
+        self.change(|s| s.without_gossip.extend([(from, to)]));
+    }
+
     /// Pauses or resumes a host. A paused host's traffic is held.
     pub fn pause(&self, ip: IpAddr, is_paused: bool) {
         self.change(|s| {
@@ -194,6 +207,7 @@ impl Net {
         self.change(|s| {
             s.cut.clear();
             s.firewalled.clear();
+            s.without_gossip.clear();
             s.paused.clear();
             s.bandwidth.clear();
         });
@@ -356,7 +370,7 @@ impl runtime::Net for Interface {
         Box::pin(async move {
             self.descriptor()?;
             let (delay, lost) = self.net.travel();
-            if !self.alive() {
+            if !self.alive() || self.net.state.lock().drops_gossip(self.ip, to) {
                 return nothing(limit).await;
             }
             sleep(if lost { delay + Duration::from_secs(1) } else { delay }.min(limit)).await;
@@ -443,7 +457,7 @@ impl Datagram for SimSocket {
                 sleep(delay).await;
                 wire.until(|s| s.are_running(from.ip(), to.ip())).await;
                 let s = wire.state.lock();
-                if s.cut.contains(&(from.ip(), to.ip())) {
+                if s.cut.contains(&(from.ip(), to.ip())) || s.drops_gossip(from.ip(), to) {
                     return;
                 }
                 if let Some(socket) = s.hosts.get(&to.ip()).and_then(|h| h.udp.get(&to)) {

@@ -49,6 +49,11 @@ impl Store {
         }
     }
 
+    /// The index of the last restore, or 0 if there was none.
+    pub fn restored_at(&self) -> u64 {
+        self.lineage.floor
+    }
+
     /// The keys under a prefix that were written or deleted after `since`.
     ///
     /// # Errors

@@ -2,12 +2,14 @@
 
 use catalog::{Store, run_query};
 use types::{
+    NodeName, Tenancy,
     acl::{AclCommand, TokenPurpose},
-    command::{Command, EntryChange, KvOp, Register},
+    command::{Command, EntryChange, KvOp},
     entry::{ConfigEntry, EntryKind},
     kv_replica::ReplicaOp,
     peering::PeeringCommand,
     query::{Query, QueryResult},
+    record::NodeService,
     txn::{KvVerb, RowVerb, TxnOp},
 };
 
@@ -18,15 +20,21 @@ pub(crate) fn adds_data(command: &Command, state: &Store) -> bool {
     match command {
         Command::Batch(commands) => commands.iter().any(|command| adds_data(command, state)),
         Command::Revised(command) | Command::Stamped { command, .. } => adds_data(command, state),
-        Command::Register(register) => !is_update(register, state),
+        Command::Register(register) => {
+            !exists(state, &register.tenancy, &register.node, register.service.as_deref())
+        }
         Command::Kv { op, .. } => !matches!(
             op,
             KvOp::Delete { .. } | KvOp::DeleteCas { .. } | KvOp::DeleteTree { .. } | KvOp::Unlock { .. }
         ),
         Command::Txn { ops, .. } => ops.iter().any(|op| match op {
             TxnOp::Kv { verb, .. } => matches!(verb, KvVerb::Set | KvVerb::Cas | KvVerb::Lock),
-            TxnOp::Node { verb, .. } | TxnOp::Service { verb, .. } => {
+            TxnOp::Node { verb, node } => {
+                matches!(verb, RowVerb::Set | RowVerb::Cas) && !exists(state, &node.tenancy, &node.name, None)
+            }
+            TxnOp::Service { verb, node, service } => {
                 matches!(verb, RowVerb::Set | RowVerb::Cas)
+                    && !exists(state, &service.tenancy, node, Some(service))
             }
             TxnOp::Check { .. } => false,
         }),
@@ -94,10 +102,9 @@ pub(super) fn is_login(command: &Command) -> bool {
     }
 }
 
-/// Whether a registration only updates an existing node and service, as agents do to report health.
-fn is_update(register: &Register, state: &Store) -> bool {
-    let query = Query::NodeState { tenancy: register.tenancy.clone(), node: register.node.clone() };
+/// Whether a node and a service on it are registered. Agents and the leader write them again to report health.
+fn exists(state: &Store, tenancy: &Tenancy, node: &NodeName, service: Option<&NodeService>) -> bool {
+    let query = Query::NodeState { tenancy: tenancy.clone(), node: node.clone() };
     let QueryResult::NodeState(rows) = run_query(state, &query, &[]).0 else { return false };
-    rows.node.is_some()
-        && register.service.as_ref().is_none_or(|new| rows.services.iter().any(|old| old.id == new.id))
+    rows.node.is_some() && service.is_none_or(|new| rows.services.iter().any(|old| old.id == new.id))
 }

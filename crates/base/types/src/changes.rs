@@ -59,7 +59,7 @@ impl Query {
 /// The result of a [`ChangesQuery`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Changes {
-    /// A hash identifying the cluster, the token and the default ACL policy. A change in any of them can alter a listing at the same index.
+    /// A hash identifying the cluster with its recoveries, the token and the default ACL policy. A change in any of them can alter a listing at the same index.
     pub epoch: u64,
     /// The index that an ordinary query for the whole list would report. In a delta, it is 0 if that index is at most
     /// [`ChangesQuery::since`]. A query that does not block then gets the index to which reaping has raised the listing instead.

@@ -59,6 +59,11 @@ impl<'a> Claims<'a> {
         self.names.get(name).is_some_and(|members| members.iter().any(|m| is_live(m)))
     }
 
+    /// Whether a member with that name has announced its departure.
+    pub(crate) fn has_left(&self, name: &str) -> bool {
+        self.names.get(name).is_some_and(|members| members.iter().any(|m| m.status == MemberStatus::Left))
+    }
+
     /// Returns the live members with node ID `id` and a name other than `name`.
     fn others<'b>(&'b self, id: &str, name: &'b str) -> impl Iterator<Item = &'a Member> + use<'a, 'b> {
         let named = self.ids.get(&fold(id)).into_iter().flatten().copied();

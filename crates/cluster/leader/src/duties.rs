@@ -6,6 +6,7 @@ pub(crate) mod autopilot;
 pub(crate) mod checkers;
 mod establish;
 pub(crate) mod history;
+mod isolation;
 mod reconcile;
 pub(crate) mod tokens;
 pub(crate) mod tombstones;
@@ -13,7 +14,8 @@ pub(crate) mod tombstones;
 use crate::{
     config::LeaderConfig,
     deletion_clock::DeletionClock,
-    members::Members,
+    isolation::Isolation,
+    members::{Members, ReachesGossip},
     membership::{Membership, ServerId},
     orphans::Orphans,
     stability::Memory,
@@ -21,6 +23,7 @@ use crate::{
 use rpc::{Reader, Readiness, Writer};
 use runtime::WallClock;
 use std::collections::{BTreeMap, BTreeSet};
+use telemetry::Counter;
 use tokio::time::Instant;
 use types::{
     NodeName, RequestError, Tenancy,
@@ -54,6 +57,9 @@ pub(crate) struct Duties<'a, R> {
     pub submit: &'a dyn Writer,
     pub query: &'a dyn Reader,
     pub members: &'a dyn Members,
+    pub reaches_gossip: &'a ReachesGossip,
+    pub isolation: &'a mut Isolation,
+    pub isolations: &'a Counter,
     pub membership: &'a dyn Membership,
     pub clock: &'a dyn WallClock,
     pub deletion_clock: &'a mut DeletionClock,

@@ -16,6 +16,7 @@ mod config;
 mod deletion_clock;
 mod duties;
 mod expiry;
+mod isolation;
 mod members;
 mod membership;
 mod orphans;
@@ -29,7 +30,7 @@ mod zones;
 
 pub use autopilot::{Action, DISK_TAG, MembershipView, RemoveReason, plan_membership, server_id};
 pub use config::LeaderConfig;
-pub use members::{MemberEvent, Members};
+pub use members::{MemberEvent, Members, ReachesGossip};
 pub use membership::{Membership, MembershipError, RaftServer, ServerHealth, ServerId};
 pub use reconcile::plan_member;
 pub use report::{ServerFacts, report};

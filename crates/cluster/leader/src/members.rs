@@ -1,6 +1,7 @@
 //! Gossip as the leader's duties see it.
 
-use std::sync::Arc;
+use runtime::BoxFuture;
+use std::{net::SocketAddr, sync::Arc};
 use types::{Tenancy, member::Member};
 
 /// The members of the LAN pools, all states.
@@ -29,6 +30,9 @@ impl<F: Fn() -> Arc<Vec<Member>> + Send + Sync + 'static> Members for F {
         self()
     }
 }
+
+/// Finds out whether this server reaches a gossip port.
+pub type ReachesGossip = dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send + Sync;
 
 /// A hint that something changed in the pool. Losing one is harmless: the periodic pass finds what was missed.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -12,7 +12,8 @@ use crate::{
         tombstones::{IndexAges, TOMBSTONE_SAMPLES},
     },
     expiry::Expiry,
-    members::{MemberEvent, Members},
+    isolation::Isolation,
+    members::{MemberEvent, Members, ReachesGossip},
     membership::Membership,
     orphans::Orphans,
     stability::Memory,
@@ -43,6 +44,10 @@ pub struct Deps {
     pub members: Arc<dyn Members>,
     /// Its changes; the sender drops events when it is full and sends [`MemberEvent::Resync`] afterwards.
     pub member_events: mpsc::Receiver<MemberEvent>,
+    /// Tests this server's own link before it marks members as failed.
+    pub reaches_gossip: Box<ReachesGossip>,
+    /// Counts how often that test begins to fail.
+    pub isolations: telemetry::Counter,
     /// `Some(term)` while this server leads. A notification with the same term means that a snapshot was restored.
     pub leadership: watch::Receiver<Option<u64>>,
     /// The Raft configuration.
@@ -90,7 +95,9 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
     let (membership, renewals, clock, seed, tasks) =
         (deps.membership, deps.renewals, deps.clock, deps.seed, deps.tasks);
     let (steady, memory, readiness) = (deps.steady, deps.memory, deps.readiness);
+    let (reaches_gossip, isolations) = (deps.reaches_gossip, deps.isolations);
     let mut led = None;
+    let mut isolation = Isolation::default();
     let mut deletion_clock = DeletionClock::new(clock.clone());
     let stop = tasks.shutdown().clone();
     let mut rng = seed.fork("leader");
@@ -104,12 +111,16 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
             if before != leads {
                 tracing::info!(term, "cluster leadership acquired");
                 memory.clear();
+                isolation.begin_term();
             }
             let mut duties = Duties {
                 config: &config,
                 submit: submit.as_ref(),
                 query: query.as_ref(),
                 members: members.as_ref(),
+                reaches_gossip: &*reaches_gossip,
+                isolation: &mut isolation,
+                isolations: &isolations,
                 membership: membership.as_ref(),
                 clock: clock.as_ref(),
                 deletion_clock: &mut deletion_clock,
@@ -185,7 +196,7 @@ impl<R: RngCore> Duties<'_, R> {
                     Some(first) => self.on_events(first, events).await,
                     None => { open = false; Ok(()) }
                 },
-                _ = pilot.tick() => self.autopilot().await,
+                _ = pilot.tick() => self.autopilot().await.and(self.release_failures().await),
                 _ = full.tick() => self.full_pass().await,
                 _ = tombstones.tick() => self.reap_tombstones().await,
                 _ = history.tick() => self.expire_history().await,

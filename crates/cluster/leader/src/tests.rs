@@ -8,6 +8,7 @@ use types::{
     member::{Member, MemberStatus},
 };
 
+mod isolation;
 mod nodes;
 mod succession;
 mod upgrade;

@@ -117,6 +117,7 @@ pub fn shown(mut member: Member) -> Member {
     member.tags.remove(partitions::FALLBACK_TAG);
     member.tags.remove(TAG);
     member.tags.remove(crate::server_tags::IDENTITY_TAG);
+    member.tags.remove(crate::server_tags::RESTORED_TAG);
     member.tags.remove(STOPPED_TAG);
     member.tags.remove(STRICT_TAG);
     member.tags.remove(WAN_ADDRESS_TAG);

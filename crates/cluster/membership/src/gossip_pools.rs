@@ -43,6 +43,8 @@ pub struct Deps {
     pub tasks: Tasks,
     /// The server's Raft handle; `None` on a client agent.
     pub raft: Option<RaftHandle>,
+    /// Notified when the server's state is replaced; `None` on a client agent.
+    pub restores: Option<tokio::sync::watch::Receiver<()>>,
     /// The RPC service, used to read the list of partitions and to probe other datacenters.
     pub service: Arc<Service>,
     /// The registry of known datacenters, which is updated from WAN gossip.
@@ -87,7 +89,7 @@ impl GossipPools {
         pools: PoolSettings,
         deps: Deps,
     ) -> Result<(Self, mpsc::Receiver<MemberEvent>), StartError> {
-        let Deps { net, clock, seed, tasks, raft, service, datacenters, tunnels } = deps;
+        let Deps { net, clock, seed, tasks, raft, restores, service, datacenters, tunnels } = deps;
         let cluster = raft.as_ref().map(RaftHandle::cluster_id);
         let config = DriverConfig { cluster: cluster.clone(), ..pools.lan };
         let failed = |source| StartError { pool: "LAN", source };
@@ -106,8 +108,8 @@ impl GossipPools {
             server::start(lan, pools.partitions_dir, members.clone(), raft, service.as_server());
         }
         let follow_tags = |wan| {
-            if let Some(raft) = raft {
-                crate::server_tags::follow(settings, &members, wan, raft, &tasks);
+            if let Some(server) = raft.zip(restores) {
+                crate::server_tags::follow(settings, &members, wan, server, &tasks);
             }
         };
         let Some(wan) = pools.wan else {

@@ -1,10 +1,12 @@
-//! The gossip tags in which servers report disk problems and the identity of their Raft log.
+//! The gossip tags in which servers report disk problems, the identity of their Raft log and its last restore.
 
 use crate::{Members, Settings};
 use gossip_driver::GossipHandle;
 use leader::DISK_TAG;
 use raft::{DiskProblem, Identity, RaftHandle};
 use runtime::Tasks;
+use std::collections::BTreeSet;
+use tokio::sync::watch;
 use types::{
     Str,
     member::{Member, MemberStatus, ServerInfo},
@@ -12,6 +14,34 @@ use types::{
 
 /// The tag with a server's [`Identity`]. Earlier releases have none.
 pub(crate) const IDENTITY_TAG: &str = "raft_id";
+
+/// The tag with the index of the last restore. Absent without one, and in earlier releases.
+pub(crate) const RESTORED_TAG: &str = "restored";
+/// The tags that change when the catalog has lost writes.
+pub(crate) const HISTORY_TAGS: [&str; 2] = [IDENTITY_TAG, RESTORED_TAG];
+
+/// Calls `replaced` whenever a server reports a restore, a recovery or another cluster, after which the catalog may lack any write.
+pub fn on_new_history(members: &Members, tasks: &Tasks, replaced: impl Fn() + Send + 'static) {
+    let members = members.clone();
+    tasks.spawn_cancellable("histories of servers", async move {
+        let (mut changes, mut known) = (members.changes(), BTreeSet::new());
+        loop {
+            let servers = members.pool().servers();
+            let live = servers.iter().filter(|server| server.status == MemberStatus::Alive);
+            let histories =
+                BTreeSet::from_iter(live.map(|server| HISTORY_TAGS.map(|tag| Str::new(server.tag(tag)))));
+            if !known.is_empty() && !histories.is_subset(&known) {
+                replaced();
+            }
+            if !histories.is_empty() {
+                known = histories;
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    });
+}
 
 fn identity(member: &Member) -> Option<Identity> {
     Identity::from_tag(member.tag(IDENTITY_TAG))
@@ -26,12 +56,13 @@ pub(crate) fn usable(members: &[Member]) -> Vec<ServerInfo> {
     members.iter().filter(|member| !is_left_out(member)).filter_map(Member::server).collect()
 }
 
-/// Starts a task that keeps this server's disk and Raft identity gossip tags current, and passes the other servers' tags to Raft.
+/// Starts a task that keeps these tags of this server current, and passes the other servers' tags to Raft. `restores` is notified when the
+/// state is replaced.
 pub(crate) fn follow(
     settings: &Settings,
     members: &Members,
     wan: Option<GossipHandle>,
-    raft: RaftHandle,
+    (raft, mut restores): (RaftHandle, watch::Receiver<()>),
     tasks: &Tasks,
 ) {
     let (members, shutdown, datacenter) =
@@ -43,7 +74,10 @@ pub(crate) fn follow(
             cluster.mark_unchanged();
             let problem = disk.borrow_and_update().problem.map(|problem| Str::new_static(problem.as_str()));
             let own = (IDENTITY_TAG, raft.identity().map(|identity| Str::from(identity.to_tag())));
-            set_tags(&members.pool(), &[own.clone(), (DISK_TAG, problem)]).await;
+            let restored = Some(raft.state().restored_at())
+                .filter(|index| *index > 0)
+                .map(|index| Str::from(index.to_string()));
+            set_tags(&members.pool(), &[own.clone(), (DISK_TAG, problem), (RESTORED_TAG, restored)]).await;
             if let Some(wan) = &wan {
                 set_tags(wan, &[own]).await;
             }
@@ -62,6 +96,7 @@ pub(crate) fn follow(
                 changed = changes.changed() => if changed.is_err() { return },
                 Ok(()) = disk.changed() => {}
                 Ok(()) = cluster.changed() => {}
+                Ok(()) = restores.changed() => {}
             }
         }
     });

@@ -51,7 +51,7 @@ pub async fn blocking_query(
     if options.min_index == 0 {
         return Box::pin(async {
             let store = hub.load().clone();
-            run(Source::Store(&store, &rights(&store)?), query, options).await.map(Arc::new)
+            run(Source::Store(&store, &rights(&store)?, hub.log_id()), query, options).await.map(Arc::new)
         })
         .await;
     }
@@ -92,7 +92,7 @@ async fn read_shared(
     rights: Rights<'_>,
 ) -> Result<Arc<Found>, RequestError> {
     let store = hub.load().clone();
-    hub.shared().run(&store, query, options, &rights(&store)?).await
+    hub.shared().run((&store, hub.log_id()), query, options, &rights(&store)?).await
 }
 
 /// What a blocking query keeps between two looks at the state. Thousands wait at a time, so everything else stays out of its future.
@@ -119,7 +119,7 @@ impl Progress {
             *subscription = None;
             let (store, invalidations) = (hub.load().clone(), hub.invalidations());
             let caller = rights(&store)?;
-            let found = hub.shared().run(&store, query, options, &caller).await?;
+            let found = hub.shared().run((&store, hub.log_id()), query, options, &caller).await?;
             let (result, index) = (&found.result, found.index);
             // Any change of any policy gives the permissions a new ID, so only the results tell whether this token is affected.
             if let Some(earlier) = self.rights.replace(caller.rights.clone())
@@ -178,7 +178,7 @@ async fn seen_by(
     options: &QueryOptions,
     caller: &Caller,
 ) -> Result<Option<Arc<Found>>, RequestError> {
-    match Box::pin(hub.shared().run(store, query, options, caller)).await {
+    match Box::pin(hub.shared().run((store, hub.log_id()), query, options, caller)).await {
         Err(shed @ RequestError::RateLimited(_)) => Err(shed),
         seen => Ok(seen.ok()),
     }

@@ -38,8 +38,8 @@ pub struct Found {
 /// Where the rows of a query come from.
 #[derive(Clone, Copy)]
 pub(crate) enum Source<'a> {
-    /// The state, as far as the caller may read it.
-    Store(&'a Store, &'a Caller),
+    /// The state, as far as the caller may read it, and the ID of its log.
+    Store(&'a Store, &'a Caller, u64),
     /// All that a server has shown the caller of the service or key prefix.
     Listing(&'a Found),
 }
@@ -128,13 +128,13 @@ impl<'a> Evaluation<'a> {
     /// `None` if the filter has paused before the last row.
     fn attempt(&mut self, should_pause: &mut dyn FnMut() -> bool) -> Result<Option<Found>, RequestError> {
         let Self { source, query, options, ref mut filter, ref mut verdicts } = *self;
-        if let (Source::Store(store, _), Query::Txn(read)) = (source, query) {
+        if let (Source::Store(store, ..), Query::Txn(read)) = (source, query) {
             txn_reads::check_overlap(store, &read.0)?;
         }
         let meta = &options.node_meta;
         let (mut result, index, filtered) = match (options.filter.as_deref(), source, query) {
-            (None, Source::Store(store, caller), Query::Changes(query)) => {
-                acl::changes::run(store, query, meta, caller, &|_| Ok(()))?
+            (None, Source::Store(store, caller, log_id), Query::Changes(query)) => {
+                acl::changes::run((store, log_id), query, meta, caller, &|_| Ok(()))?
             }
             (None, ..) => source.rows(query, meta)?,
             (Some(expression), ..) => {
@@ -146,7 +146,7 @@ impl<'a> Evaluation<'a> {
                 found
             }
         };
-        if let (Source::Store(store, _), Query::Changes(query), QueryResult::Changes(changes)) =
+        if let (Source::Store(store, ..), Query::Changes(query), QueryResult::Changes(changes)) =
             (source, query, &mut result)
             && options.min_index == 0
             && changes.is_unchanged()
@@ -154,7 +154,7 @@ impl<'a> Evaluation<'a> {
             changes.modified = store.reaped_index(&query.listing);
         }
         let rights = match source {
-            Source::Store(store, caller) => {
+            Source::Store(store, caller, _) => {
                 if !options.near.is_empty() {
                     catalog::sort_near(store, query, &options.near, &mut result);
                 }
@@ -170,7 +170,7 @@ impl Source<'_> {
     /// The rows before any filter expression.
     fn rows(self, query: &Query, meta: &[(Str, Str)]) -> Result<reads::FilteredResult, RequestError> {
         let all = match self {
-            Self::Store(store, caller) => return reads::run(store, query, meta, caller),
+            Self::Store(store, caller, _) => return reads::run(store, query, meta, caller),
             Self::Listing(all) => all,
         };
         let selected = if let QueryResult::ServiceHealth(rows) = &all.result {
@@ -189,11 +189,13 @@ impl Pass<'_> {
         query: &Query,
         meta: &[(Str, Str)],
     ) -> Result<reads::FilteredResult, RequestError> {
-        if let (Source::Store(store, caller), Query::Changes(query)) = (source, query) {
+        if let (Source::Store(store, caller, log_id), Query::Changes(query)) = (source, query) {
             let this = RefCell::new(self);
-            return acl::changes::run(store, query, meta, caller, &|rows| this.borrow_mut().apply(rows));
+            return acl::changes::run((store, log_id), query, meta, caller, &|rows| {
+                this.borrow_mut().apply(rows)
+            });
         }
-        if let Source::Store(store, caller) = source
+        if let Source::Store(store, caller, _) = source
             && catalog::lists_service_names(query)
         {
             self.compile(&QueryResult::ServiceNodes(Vec::new()))?;

@@ -29,6 +29,7 @@ pub struct ViewHub {
     watchers: Arc<Mutex<Watchers>>,
     applied: watch::Sender<u64>,
     restores: AtomicU64,
+    log_id: AtomicU64,
     invalidations: AtomicU64,
     replaced: watch::Sender<()>,
     shared: SharedRuns,
@@ -114,6 +115,7 @@ impl ViewHub {
             watchers: Arc::default(),
             applied,
             restores: AtomicU64::new(0),
+            log_id: AtomicU64::new(0),
             invalidations: AtomicU64::new(0),
             replaced: watch::Sender::default(),
             shared: SharedRuns::default(),
@@ -211,6 +213,16 @@ impl ViewHub {
         let (id, notify) = (w.next, Arc::new(Notify::new()));
         let topics = topics.iter().map(|topic| w.join(topic, id, &notify)).collect();
         Some(Subscription { id, topics, notify, watchers: Arc::downgrade(&self.watchers) })
+    }
+
+    /// Names the log that the indexes belong to. Another cluster, or this one after a recovery, uses the same indexes for other writes.
+    pub fn set_log_id(&self, name: &str) {
+        self.log_id.store(types::hash::fnv1(name.bytes()), Ordering::Release);
+    }
+
+    /// A hash of that name, or 0 while there is none.
+    pub(crate) fn log_id(&self) -> u64 {
+        self.log_id.load(Ordering::Acquire)
     }
 
     /// How often the whole state was replaced.

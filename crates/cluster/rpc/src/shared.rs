@@ -68,7 +68,7 @@ impl SharedRuns {
     /// Runs a query with its filter, or reuses the result of an identical query on this state version.
     pub async fn run(
         &self,
-        store: &Arc<Store>,
+        (store, log_id): (&Arc<Store>, u64),
         query: &Query,
         options: &QueryOptions,
         caller: &Caller,
@@ -79,7 +79,7 @@ impl SharedRuns {
         }
         // If this caller goes away or is refused, the next one evaluates the query.
         let evaluate = async || {
-            let found = run(Source::Store(store, caller), query, options).await?;
+            let found = run(Source::Store(store, caller, log_id), query, options).await?;
             self.response_bytes.fetch_add(found.bytes, Relaxed);
             Ok(Arc::new(found))
         };
@@ -136,24 +136,28 @@ mod tests {
         let caller = Caller::named("a".into(), all);
         let query = Query::KvGet { tenancy: Tenancy::default(), key: "k".into() };
         let (one, two) = (Arc::new(Store::new()), Arc::new(Store::new()));
-        let first = shared.run(&one, &query, &options, &caller).now_or_never().unwrap().unwrap();
+        let first = shared.run((&one, 0), &query, &options, &caller).now_or_never().unwrap().unwrap();
         assert!(Arc::ptr_eq(
             &first,
-            &shared.run(&one, &query, &options, &caller).now_or_never().unwrap().unwrap()
+            &shared.run((&one, 0), &query, &options, &caller).now_or_never().unwrap().unwrap()
         ));
         assert!(!Arc::ptr_eq(
             &first,
-            &shared.run(&two, &query, &options, &caller).now_or_never().unwrap().unwrap()
+            &shared.run((&two, 0), &query, &options, &caller).now_or_never().unwrap().unwrap()
         ));
         let other_rights = Caller::trusted("a");
         assert!(!Arc::ptr_eq(
-            &shared.run(&two, &query, &options, &caller).now_or_never().unwrap().unwrap(),
-            &shared.run(&two, &query, &options, &other_rights).now_or_never().unwrap().unwrap()
+            &shared.run((&two, 0), &query, &options, &caller).now_or_never().unwrap().unwrap(),
+            &shared.run((&two, 0), &query, &options, &other_rights).now_or_never().unwrap().unwrap()
         ));
         let other = QueryOptions { near: "n".into(), ..options };
         assert!(!Arc::ptr_eq(
-            &shared.run(&two, &query, &other, &caller).now_or_never().unwrap().unwrap(),
-            &shared.run(&two, &query, &QueryOptions::default(), &caller).now_or_never().unwrap().unwrap()
+            &shared.run((&two, 0), &query, &other, &caller).now_or_never().unwrap().unwrap(),
+            &shared
+                .run((&two, 0), &query, &QueryOptions::default(), &caller)
+                .now_or_never()
+                .unwrap()
+                .unwrap()
         ));
     }
 
@@ -165,8 +169,8 @@ mod tests {
         let [a, b] = ["a", "b"].map(|accessor| Caller::named(accessor.into(), all.clone()));
         let is_shared = |query: Query| {
             Arc::ptr_eq(
-                &shared.run(&store, &query, &options, &a).now_or_never().unwrap().unwrap(),
-                &shared.run(&store, &query, &options, &b).now_or_never().unwrap().unwrap(),
+                &shared.run((&store, 0), &query, &options, &a).now_or_never().unwrap().unwrap(),
+                &shared.run((&store, 0), &query, &options, &b).now_or_never().unwrap().unwrap(),
             )
         };
         assert!(is_shared(Query::CaRoots));

@@ -13,6 +13,7 @@ use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 use types::{
     SecretToken, Str, Tenancy,
@@ -179,6 +180,7 @@ async fn restore_reports(inner: &Arc<Inner>, persistence: &Persistence) -> Resul
         let Key { tenancy, id } = &mut state.key;
         let Some(path) = move_to_partition(inner, path, tenancy, id).await else { continue };
         if inner.change(|r| r.restore_state(&state, unix_ms, now)) {
+            inner.runners.shorten_ttl(&state.key, Duration::from_millis(state.expires_ms - unix_ms));
             continue;
         }
         let initial = inner.registry.lock().check(&state.key).map(|check| Severity::of(&check.row.status));

@@ -14,6 +14,10 @@ use tokio::{sync::watch, time::Instant};
 use types::definition::CheckDefinition;
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// The time within which a check first runs, unless its interval is shorter.
+const FIRST_RUN_WITHIN: Duration = Duration::from_secs(2);
+/// The same for each check of an agent that has many.
+const FIRST_RUN_SPREAD: Duration = Duration::from_millis(2);
 
 struct Handle {
     stop: Shutdown,
@@ -50,9 +54,21 @@ impl Runners {
                 tasks.spawn("check-ttl", ttl::run(run, receiver));
             }
             ProbeKind::Alias => tasks.spawn("check-alias", alias::run(run)),
-            _ => tasks.spawn("check", run.probe_forever(kind)),
+            _ => {
+                let within = FIRST_RUN_SPREAD.mul_f64(self.0.lock().len() as f64).max(FIRST_RUN_WITHIN);
+                tasks.spawn("check", run.probe_forever(kind, within));
+            }
         }
         self.0.lock().insert(key.clone(), Handle { stop, deadline });
+    }
+
+    /// Lets a TTL end after `left` at the latest.
+    pub(crate) fn shorten_ttl(&self, key: &Key, left: Duration) {
+        if let Some(sender) = self.0.lock().get(key).and_then(|h| h.deadline.as_ref()) {
+            let now = Instant::now();
+            sender
+                .send_modify(|deadline| *deadline = now + left.min(deadline.saturating_duration_since(now)));
+        }
     }
 
     /// Resets a TTL check's deadline after a report.
@@ -72,10 +88,15 @@ struct Run {
 }
 
 impl Run {
-    async fn probe_forever(self, kind: ProbeKind) {
+    async fn probe_forever(self, kind: ProbeKind, first_within: Duration) {
         let interval = self.definition.interval.max(INTERVAL_MIN);
-        // Jitter the first probe, so that checks do not run in lockstep.
-        let mut next = Instant::now() + interval.mul_f64(self.inner.jitter());
+        let mut next = Instant::now() + interval.min(first_within).mul_f64(self.inner.jitter());
+        // The first probes come close together, so the second ones are spread over the interval.
+        let mut pause = if interval > first_within {
+            interval.mul_f64(self.inner.jitter()).max(INTERVAL_MIN)
+        } else {
+            interval
+        };
         loop {
             tokio::select! {
                 () = self.stop.wait() => return,
@@ -91,7 +112,7 @@ impl Run {
                     self.inner.observe(&self.key, result.status, &result.output);
                 }
             }
-            next = Instant::now() + interval;
+            next = Instant::now() + std::mem::replace(&mut pause, interval);
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 use types::{
-    NodeName, RequestError,
+    NodeName, RequestError, Str,
     command::{Command, CommandResponse},
     query::{NodeState, Query, QueryOptions, QueryResult},
     record::Node,
@@ -34,6 +34,8 @@ const SYNC_WAIT: Duration = Duration::from_secs(2);
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum jitter for an externally triggered full sync.
 const FULL_SOON_SPREAD: Duration = Duration::from_secs(2);
+/// The same for each agent of a large datacenter, because all of them sync after a restore.
+const SPREAD_PER_AGENT: Duration = Duration::from_millis(5);
 /// How long a write with an unknown outcome may still reach the catalog and overwrite newer writes.
 const LATE_WRITE_WINDOW: Duration = Duration::from_secs(120);
 /// Mean interval between full syncs during `LATE_WRITE_WINDOW`.
@@ -187,7 +189,8 @@ impl Loop {
         let now_ms = inner.now_ms();
         inner.registry.lock().release_deferred(now_ms);
         if inner.signal.full.swap(false, Ordering::AcqRel) {
-            self.full_at = self.full_at.min(now + FULL_SOON_SPREAD.mul_f64(inner.jitter()));
+            let spread = SPREAD_PER_AGENT.mul_f64((inner.ports.cluster_size)() as f64).max(FULL_SOON_SPREAD);
+            self.full_at = self.full_at.min(now + spread.mul_f64(inner.jitter()));
         }
         if inner.signal.server_added.swap(false, Ordering::AcqRel) && self.retry_at.is_some() {
             // A server has joined, so the outage may be over. Reset the backoff and run a full sync now.
@@ -337,9 +340,9 @@ impl Loop {
             let (now, later) = rest.split_at(same);
             rest = later;
             match self.submit(now).await {
-                Ok(()) => {}
-                // Retry the batch's writes individually, so that one ACL denial does not block the rest.
-                Err(RequestError::PermissionDenied(_)) if now.len() > 1 => {
+                Ok(refused) => failed = refused.map(RequestError::Refused).or(failed),
+                // Retry the batch's writes individually, so that one that is denied, or needs space, does not block the rest.
+                Err(RequestError::PermissionDenied(_) | RequestError::Refused(_)) if now.len() > 1 => {
                     for op in now {
                         if let Err(e) = self.single(op).await {
                             failed = Some(e);
@@ -374,7 +377,7 @@ impl Loop {
     async fn single(&self, op: &Operation) -> Result<(), RequestError> {
         match self.submit(std::slice::from_ref(op)).await {
             Err(e @ RequestError::PermissionDenied(_)) => self.retry_denied(op, e).await,
-            other => other,
+            other => other?.map_or(Ok(()), |text| Err(RequestError::Refused(text))),
         }
     }
 
@@ -433,8 +436,9 @@ impl Loop {
         self.inner.registry.lock().acknowledge(op);
     }
 
-    async fn submit(&self, operations: &[Operation]) -> Result<(), RequestError> {
-        let Some(first) = operations.first() else { return Ok(()) };
+    /// Returns a reason if the servers have applied the entry, but refused some of its writes. An error concerns all of them.
+    async fn submit(&self, operations: &[Operation]) -> Result<Option<Str>, RequestError> {
+        let Some(first) = operations.first() else { return Ok(None) };
         let token = self.inner.token_of(first);
         let command = match operations {
             [op] => with_node_update(op.command()),
@@ -460,7 +464,7 @@ impl Loop {
             written.iter().for_each(|op| registry.acknowledge(op));
         }
         written.iter().for_each(|op| report(op.command()));
-        refused.map_or(Ok(()), |text| Err(RequestError::Refused(text)))
+        Ok(refused)
     }
 
     fn reap(&self) {

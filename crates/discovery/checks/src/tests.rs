@@ -24,6 +24,7 @@ pub(crate) struct Catalog {
     pub(crate) services: BTreeMap<String, Arc<NodeService>>,
     pub(crate) checks: BTreeMap<String, Arc<HealthCheck>>,
     pub(crate) down: bool,
+    pub(crate) refuses_services: bool,
     pub(crate) forbidden_token: Option<SecretToken>,
     pub(crate) writes: Vec<Command>,
     index: u64,
@@ -68,6 +69,11 @@ impl Catalog {
     }
 }
 
+fn registers_service(command: &Command) -> bool {
+    matches!(command, Command::Register(r) if r.service.is_some())
+        || matches!(command, Command::Batch(all) if all.iter().any(registers_service))
+}
+
 impl rpc::Writer for Servers {
     fn submit(
         &self,
@@ -80,6 +86,8 @@ impl rpc::Writer for Servers {
             Err(RequestError::NoServers)
         } else if c.forbidden_token.as_ref() == Some(token) {
             Err(RequestError::PermissionDenied("Permission denied".into()))
+        } else if c.refuses_services && registers_service(&command) {
+            Err(RequestError::Refused("the disk is full".into()))
         } else {
             c.writes.push(command.clone());
             let response = c.apply(&command);

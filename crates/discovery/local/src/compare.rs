@@ -55,9 +55,8 @@ impl Registry {
             seen.insert(key);
         }
         for (key, ours) in &mut self.services {
-            if !seen.contains(key) {
-                ours.sync.in_sync = false;
-            }
+            ours.is_listed = seen.contains(key);
+            ours.sync.in_sync &= ours.is_listed;
         }
         self.gone_services.retain(|key, _| seen.contains(key));
     }

@@ -177,6 +177,7 @@ impl Registry {
         let sync = Sync { in_sync: false, version: self.next_version() };
         let row = Arc::new(p.service);
         let entry = ServiceEntry {
+            is_listed: false,
             row: row.clone(),
             source: Source::Api,
             token: p.token,

@@ -1,12 +1,15 @@
 //! What must be written so that the catalog has what this agent has.
 
-use crate::{Key, Registry, registry::NodeIdentity};
+use crate::{
+    Key, Registry,
+    registry::{CheckEntry, NodeIdentity},
+};
 use std::collections::BTreeMap;
 use types::{
     SecretToken, ServiceId,
     command::{Command, Deregister, Register},
     query::NodeState,
-    record::Map,
+    record::{Map, status::PASSING},
 };
 
 /// What an operation brings in line, with the version of each row that it carries.
@@ -57,8 +60,8 @@ pub fn register_node(node: &NodeIdentity) -> Register {
     }
 }
 
-/// Compares a copy of `local` with the catalog and plans: the node first, then removed services, services with their checks,
-/// removed checks, and checks on their own.
+/// Compares a copy of `local` with the catalog and plans: the node first, then removed services, checks that do not pass, services with
+/// their checks, removed checks, and the other checks.
 pub fn plan(local: &Registry, remote: &NodeState) -> Vec<Operation> {
     let mut copy = local.clone();
     copy.compare(remote);
@@ -97,10 +100,22 @@ impl Registry {
             out.push(self.removal(Covers::GoneService(key.clone(), checks), key, token, true));
         }
         let mut covered = std::collections::BTreeSet::new();
+        let pending_checks =
+            || self.index.pending_checks.iter().filter_map(|key| self.checks.get_key_value(key));
+        // Bad news must not wait for a registration, which the servers may refuse.
+        for (key, c) in pending_checks().filter(|(_, c)| c.row.status != PASSING) {
+            let service = self.services.get(&Key::new(&key.tenancy, &c.row.service_id));
+            if service.is_none_or(|service| service.sync.in_sync || service.is_listed) {
+                covered.insert(key.clone());
+                out.push(self.check_update(key, c));
+            }
+        }
         for (key, s) in self.index.pending_services.iter().filter_map(|key| self.services.get_key_value(key))
         {
             let checks = self.checks_of(key).into_iter().filter_map(|key| self.checks.get_key_value(&key));
-            let checks: Vec<_> = checks.filter(|(_, c)| !c.sync.in_sync && c.token == s.token).collect();
+            let checks: Vec<_> = checks
+                .filter(|(key, c)| !c.sync.in_sync && c.token == s.token && !covered.contains(*key))
+                .collect();
             let mut register = register_node(node);
             register.skip_node_update = true;
             register.service = Some(Box::new(s.row.as_ref().clone()));
@@ -121,19 +136,23 @@ impl Registry {
             }
             out.push(self.removal(Covers::GoneCheck(key.clone()), key, &gone.token, false));
         }
-        for (key, c) in
-            self.index.pending_checks.difference(&covered).filter_map(|key| self.checks.get_key_value(key))
-        {
-            let mut register = register_node(node);
-            register.skip_node_update = true;
-            register.checks = vec![c.row.as_ref().clone()];
-            out.push(Operation {
-                covers: Covers::Service { service: None, checks: vec![(key.clone(), c.sync.version)] },
-                token: c.token.clone(),
-                command: Command::Register(Box::new(register)),
-            });
-        }
+        out.extend(
+            pending_checks()
+                .filter(|(key, _)| !covered.contains(*key))
+                .map(|(key, c)| self.check_update(key, c)),
+        );
         out
+    }
+
+    fn check_update(&self, key: &Key, c: &CheckEntry) -> Operation {
+        let mut register = register_node(&self.settings.node);
+        register.skip_node_update = true;
+        register.checks = vec![c.row.as_ref().clone()];
+        Operation {
+            covers: Covers::Service { service: None, checks: vec![(key.clone(), c.sync.version)] },
+            token: c.token.clone(),
+            command: Command::Register(Box::new(register)),
+        }
     }
 
     fn removal(&self, covers: Covers, key: &Key, token: &SecretToken, service: bool) -> Operation {

@@ -192,6 +192,7 @@ impl Registry {
                 token: p.token.clone(),
                 token_origin: p.token_origin,
                 is_sidecar: p.is_sidecar,
+                is_listed: self.services.get(&key).is_some_and(|old| old.is_listed),
                 sync,
             },
         );
@@ -250,8 +251,9 @@ impl Registry {
             }
             same_definition = stays && old.definition.as_deref() == definition.as_ref();
         }
-        // A TTL starts anew with each registration.
-        let ttl = definition.as_ref().and_then(ProbeKind::of) == Some(ProbeKind::Ttl);
+        // A registration through the API starts a TTL anew. A reload says nothing about the application.
+        let ttl =
+            source == Source::Api && definition.as_ref().and_then(ProbeKind::of) == Some(ProbeKind::Ttl);
         let thresholds = match &old {
             Some(old) if same_definition => old.thresholds,
             _ => Thresholds::new(definition.as_ref().unwrap_or(&CheckDefinition::default())),

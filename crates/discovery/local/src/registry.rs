@@ -117,6 +117,8 @@ pub struct ServiceEntry {
     pub(crate) token_origin: TokenOrigin,
     /// Made by expanding the `sidecar_service` of another one.
     pub is_sidecar: bool,
+    /// Whether the catalog had a service with its ID at the last comparison.
+    pub(crate) is_listed: bool,
     pub(crate) sync: Sync,
 }
 
@@ -337,10 +339,7 @@ impl Registry {
 
     /// Whether a check that begins now may have a state in the catalog. What applications tell is stored here instead.
     pub(crate) fn begins_unknown(&self, definition: Option<&CheckDefinition>) -> bool {
-        !self.compared
-            && definition.is_some_and(|d| {
-                d.status.is_empty() && ProbeKind::of(d).is_some_and(|kind| kind != ProbeKind::Ttl)
-            })
+        !self.compared && definition.and_then(ProbeKind::of).is_some_and(|kind| kind != ProbeKind::Ttl)
     }
 
     /// The longest output a check may have, bytes.

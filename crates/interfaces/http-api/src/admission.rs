@@ -59,9 +59,10 @@ pub(crate) fn describe(ctx: &Ctx<'_>, route: &'static Route) {
         filter.is_empty(),
     ));
     let token = if ctx.config.acl_enabled { ctx.token() } else { Default::default() };
+    let releases_lock = *ctx.method == Method::PUT && route.pattern == "/v1/kv/" && params.has("release");
     current::describe(|request| {
         (request.origin.route, request.origin.is_urgent) =
-            (Str::new_static(route.pattern), route.rules.urgent);
+            (Str::new_static(route.pattern), route.rules.urgent || releases_lock);
         (request.token, request.kind, request.blocks) = (token, kind, params.blocks());
     });
 }

@@ -19,12 +19,13 @@ use types::{
 /// Applies the filter expression of a request to rows that the caller may read.
 pub type Filter<'a> = &'a dyn Fn(&mut QueryResult) -> Result<(), RequestError>;
 
-/// Runs `query` and filters the result by the caller's permissions. The returned index is that of the whole state.
+/// Runs `query` and filters the result by the caller's permissions. The returned index is that of the whole state. `log_id` identifies
+/// the log of `store`, because a restore brings the trust domain into another cluster.
 ///
 /// # Errors
 /// The underlying listing or the filter fails.
 pub fn run(
-    store: &Store,
+    (store, log_id): (&Store, u64),
     query: &ChangesQuery,
     node_meta: &[(Str, Str)],
     caller: &Caller,
@@ -41,7 +42,7 @@ pub fn run(
     {
         return Err(RequestError::Refused("a lookup may find other services than these names".into()));
     }
-    let epoch = epoch(store, caller);
+    let epoch = epoch(store, caller) ^ log_id;
     let read = Read { store, query, node_meta, caller, exports, filter };
     let Visible { rows, modified, filtered } = match query.since {
         0 => read.full(None)?,

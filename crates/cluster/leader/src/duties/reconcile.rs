@@ -50,7 +50,7 @@ impl<R> Duties<'_, R> {
         self.autopilot().await
     }
 
-    pub(super) async fn reconcile(&self, nodes: Nodes) -> Result<(), Halt> {
+    pub(super) async fn reconcile(&mut self, nodes: Nodes) -> Result<(), Halt> {
         for (owner, nodes) in nodes {
             self.reconcile_partition(&owner, nodes).await?;
         }
@@ -58,7 +58,11 @@ impl<R> Duties<'_, R> {
     }
 
     /// Reconciles nodes of one partition. A node is retried if an agent changed it between the read and the write.
-    async fn reconcile_partition(&self, owner: &Tenancy, mut nodes: BTreeMap<Str, Gone>) -> Result<(), Halt> {
+    async fn reconcile_partition(
+        &mut self,
+        owner: &Tenancy,
+        mut nodes: BTreeMap<Str, Gone>,
+    ) -> Result<(), Halt> {
         let mut last_errors = BTreeMap::new();
         for _ in 0..ATTEMPTS_MAX {
             let (is_complete, pool) = (self.members.is_complete(owner), self.members.of_partition(owner));
@@ -72,6 +76,10 @@ impl<R> Duties<'_, R> {
                 if let Some(command) = self.plan(owner, &claims, name, gone).await? {
                     writes.push((name.clone(), command));
                 }
+            }
+            let marks_failure = |(name, _): &(Str, Command)| !claims.is_alive(name) && !claims.has_left(name);
+            if writes.iter().any(marks_failure) && !self.trusts_failures().await? {
+                writes.retain(|write| !marks_failure(write));
             }
             let changes: Vec<_> = writes.iter().map(|(name, write)| (name.clone(), change(write))).collect();
             let refused = self.write_all(writes).await?;
@@ -116,16 +124,19 @@ impl<R> Duties<'_, R> {
     /// Submits the writes in batches. Returns the reason for each rejected write, by node.
     async fn write_all(&self, writes: Vec<(Str, Command)>) -> Result<BTreeMap<Str, Str>, Halt> {
         let mut refused = BTreeMap::new();
-        let mut writes = writes.into_iter().peekable();
-        while writes.peek().is_some() {
-            let (names, mut batch): (Vec<_>, Vec<_>) = writes.by_ref().take(BATCH_MAX).unzip();
+        let mut batches: Vec<_> = writes.chunks(BATCH_MAX).rev().collect();
+        while let Some(writes) = batches.pop() {
+            let (names, mut batch): (Vec<_>, Vec<_>) = writes.iter().cloned().unzip();
             let command = if batch.len() == 1 { batch.remove(0) } else { Command::Batch(batch) };
             let answers = match self.write(command).await {
                 Ok((_, CommandResponse::Batch(answers))) => answers,
                 Ok((_, answer)) => vec![answer],
-                Err(Halt::Retry(RequestError::Refused(text))) => {
-                    names.iter().map(|_| CommandResponse::Refused(text.clone())).collect()
+                // A new node may find no space, which must not hold back the failure of another.
+                Err(Halt::Retry(RequestError::Refused(_))) if writes.len() > 1 => {
+                    batches.extend(writes.chunks(1).rev());
+                    continue;
                 }
+                Err(Halt::Retry(RequestError::Refused(text))) => vec![CommandResponse::Refused(text)],
                 Err(halt) => return Err(halt),
             };
             for (name, answer) in names.into_iter().zip(answers) {

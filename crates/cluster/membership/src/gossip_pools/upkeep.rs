@@ -7,6 +7,7 @@ use crate::members::{
     Members,
     partitions::{FALLBACK_TAG, admit, has_pools, is_server, lacks_pools, node_name},
 };
+use crate::server_tags::HISTORY_TAGS;
 use futures_util::future::join_all;
 use gossip_driver::GossipHandle;
 use poll::Backoff;
@@ -41,6 +42,8 @@ pub(super) struct DefaultPool {
     gone: Vec<Member>,
     /// Whether any server lacks support for per-partition gossip pools.
     pub(super) fallback: bool,
+    /// This server's [`HISTORY_TAGS`].
+    history: Vec<(Str, Str)>,
 }
 
 impl DefaultPool {
@@ -48,16 +51,19 @@ impl DefaultPool {
         let gone = |m: &&Member| {
             matches!(m.status, MemberStatus::Failed | MemberStatus::Left) && !m.tag(PARTITION_TAG).is_empty()
         };
+        let own_tags = members.iter().filter(|m| m.name == own_name).flat_map(|m| m.tags.clone());
         Self {
             servers: members.iter().filter(|m| is_server(m) && m.name != own_name).cloned().collect(),
             gone: members.iter().filter(gone).cloned().collect(),
             fallback: members.iter().any(lacks_pools),
+            history: own_tags.filter(|(key, _)| HISTORY_TAGS.contains(&key.as_str())).collect(),
         }
     }
 
-    /// Returns this server's gossip tags for a partition's pool: `tags`, with `FALLBACK_TAG` set or cleared.
+    /// Returns this server's gossip tags for a partition's pool: `tags`, with `FALLBACK_TAG` set or cleared, and with its history.
     pub(super) fn tags(&self, mut tags: BTreeMap<Str, Str>) -> BTreeMap<Str, Str> {
         tags.remove(FALLBACK_TAG);
+        tags.extend(self.history.iter().cloned());
         tags.extend(self.fallback.then(|| (FALLBACK_TAG.into(), "1".into())));
         tags
     }

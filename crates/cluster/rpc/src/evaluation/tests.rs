@@ -58,8 +58,8 @@ proptest! {
         let names = Query::Services { tenancy: tenancy(), peer: peer() };
         for (query, filter) in [(health, "Service.Port == 2"), (changes, "Service.Port == 2"), (checks, r#"Notes == "2""#), (names, "ServicePort == 2")] {
             let (options, caller) = (QueryOptions { filter: Some(filter.into()), ..QueryOptions::default() }, Caller::trusted("a"));
-            let whole = Evaluation::new(Source::Store(&store, &caller), &query, &options).attempt(&mut || false).unwrap();
-            let (mut sliced, mut pauses) = (Evaluation::new(Source::Store(&store, &caller), &query, &options), pauses.iter().cycle());
+            let whole = Evaluation::new(Source::Store(&store, &caller, 0), &query, &options).attempt(&mut || false).unwrap();
+            let (mut sliced, mut pauses) = (Evaluation::new(Source::Store(&store, &caller, 0), &query, &options), pauses.iter().cycle());
             let attempts = (0..100).find_map(|_| sliced.attempt(&mut || *pauses.next().unwrap()).unwrap());
             prop_assert!(whole.is_some() && attempts == whole, "{query:?}");
         }
@@ -76,7 +76,7 @@ fn a_paused_filter_judges_each_row_once() {
         QueryOptions { filter: Some(r#"Notes == "2""#.into()), ..QueryOptions::default() },
         Caller::trusted("a"),
     );
-    let mut evaluation = Evaluation::new(Source::Store(&store, &caller), &query, &options);
+    let mut evaluation = Evaluation::new(Source::Store(&store, &caller, 0), &query, &options);
     let attempts: Vec<_> = (0..5).map(|_| evaluation.attempt(&mut || true).unwrap()).collect();
     let [None, None, None, None, Some(Found { result: QueryResult::Checks(rows), .. })] = &attempts[..]
     else {

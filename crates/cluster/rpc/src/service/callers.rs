@@ -58,12 +58,15 @@ fn is_urgent(body: &Body) -> bool {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "anti-entropy sends only these")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "anti-entropy and the checkers of external nodes send only these"
+)]
 fn changes_health(command: &Command) -> bool {
     match command {
         Command::Batch(commands) => commands.iter().any(changes_health),
         Command::Register(register) => !register.checks.is_empty() || register.service.is_none(),
-        Command::Deregister(_) => true,
+        Command::Deregister(_) | Command::External(_) => true,
         _ => false,
     }
 }

@@ -75,8 +75,9 @@ impl ports::Reader for Service {
         let store = server.hub.load();
         current::name(|| callers::name_of_query(query));
         let found = self.caller(server, &store, query, options);
-        let found =
-            found.and_then(|caller| run_now(Source::Store(&store, &caller), query, options)).transpose()?;
+        let found = found
+            .and_then(|caller| run_now(Source::Store(&store, &caller, server.hub.log_id()), query, options))
+            .transpose()?;
         Some(found.map(|found| QueryResponse {
             meta: meta(server, &found, options.consistency),
             result: found.result,

@@ -420,6 +420,17 @@ async fn a_lagging_server_without_a_leader_takes_no_rows_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stream_lists_again_in_another_log() {
+    let site = Site::start().await;
+    site.follow(as_user(Consistency::Default)).await;
+    site.world.dc1(1).hub.set_log_id("recovered");
+    for listings in [1, 0] {
+        site.streams.query(web(), as_user(Consistency::Default)).await.unwrap();
+        assert_eq!(site.traffic().listings, listings);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_thousand_agents_resume_on_another_server_without_listing() {
     let site = Site::start().await;
     let index = site.follow(stale()).await;

@@ -154,3 +154,17 @@ async fn a_registration_of_the_previous_run_that_arrives_late_is_removed() {
     tokio::time::sleep(Duration::from_secs(7)).await;
     assert!(a.servers.0.lock().services.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_does_not_wait_for_a_refused_change_of_its_service() {
+    let a = start().await;
+    put(&a, web()).await;
+    a.state.update_ttl("w", "passing", "").await.unwrap();
+    a.state.sync_now().await;
+    a.servers.0.lock().refuses_services = true;
+    put(&a, ServiceDefinition { port: 81, ..web() }).await;
+    a.state.update_ttl("w", "critical", "").await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let c = a.servers.0.lock();
+    assert_eq!((c.services["web"].port, c.checks["w"].status.as_str()), (80, "critical"));
+}

@@ -135,7 +135,7 @@ proptest! {
             }
             let caller = stored_caller(&store);
             for (query, replica) in &mut replicas {
-                let (result, index, _) = changes::run(&store, query, &[], &caller, &|_| Ok(())).unwrap();
+                let (result, index, _) = changes::run((&store, 0), query, &[], &caller, &|_| Ok(())).unwrap();
                 match query.interpret(result, index).rows {
                     Rows::Full { rows, .. } => {
                         prop_assert!(query.since == 0 || permission_change.is_some());
@@ -162,7 +162,7 @@ fn a_change_query_needs_what_its_listing_needs() {
     let store = store([]);
     let is_answered = |listing: &Query, caller: &Caller| {
         let query = ChangesQuery { since: 1, relist: false, ..ChangesQuery::new(listing.clone()) };
-        changes::run(&store, &query, &[], caller, &|_| Ok(())).is_ok()
+        changes::run((&store, 0), &query, &[], caller, &|_| Ok(())).is_ok()
     };
     let lister = |rules| caller_with("", rules, Defaults { lists_keys: true, ..Defaults::default() });
     assert!(is_answered(&listings()[0], &lister("key a/* list")));

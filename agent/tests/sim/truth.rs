@@ -1,0 +1,240 @@
+//! Compares the catalog with what is true on the hosts, while the servers have an incident.
+//!
+//! Each client runs one instance with a TTL check, and holds one lock. One of them, the *victim*, fails during the incident.
+//!
+//! - The victim's instance must leave the health queries within a bound. If its host has died, it must also lose its lock.
+//! - The others must stay listed, and keep their locks.
+
+use crate::{
+    availability::leader,
+    healing::{await_that, heal},
+    host::PRIMARY,
+    load::lock,
+    nemesis::restore_from,
+    net::HostState,
+    world::World,
+};
+use catalog::{Store, run_query};
+use checks::{FileDefinitions, Source};
+use rand::{Rng, seq::IndexedRandom};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
+use types::{
+    PeerName, Str, Tenancy,
+    command::Command,
+    definition::{CheckDefinition, ServiceDefinition},
+    query::{Query, QueryResult, ServiceLookup},
+    record::{SERF_HEALTH, Session, status},
+};
+
+const SERVICE: &str = "app";
+const CHECK: &str = "service:app";
+const TTL: Duration = Duration::from_secs(6);
+const STEP: Duration = Duration::from_millis(500);
+/// From a change on an agent until the catalog has it.
+const SYNC_BOUND: Duration = Duration::from_secs(3);
+/// From the death of a host until the catalog has it. A leader without gossip must first notice that, and hand over.
+const DEATH_BOUND: Duration = Duration::from_secs(20);
+/// From a restore until the agents have registered again.
+const RESTORE_BOUND: Duration = Duration::from_secs(5);
+/// Longer than a member without gossip needs to declare all others failed.
+const DURATION: Duration = Duration::from_secs(70);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Incident {
+    /// The servers also refuse a new service of each client.
+    FullDisks,
+    Reloads,
+    LeaderWithoutGossip,
+    /// Only what the leader sends is dropped.
+    LeaderWithoutOutgoingGossip,
+    FollowerWithoutGossip,
+    /// The backup has none of the instances, and no lock.
+    Restore,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Failure {
+    Death,
+    FailingCheck,
+    Silence,
+    Maintenance,
+}
+
+const INCIDENTS: [Incident; 6] = [
+    Incident::FullDisks,
+    Incident::Reloads,
+    Incident::LeaderWithoutGossip,
+    Incident::LeaderWithoutOutgoingGossip,
+    Incident::FollowerWithoutGossip,
+    Incident::Restore,
+];
+const OTHER_FAILURES: [Failure; 3] = [Failure::FailingCheck, Failure::Silence, Failure::Maintenance];
+
+fn service(name: &str, checks: Vec<CheckDefinition>) -> ServiceDefinition {
+    ServiceDefinition { name: name.into(), port: 80, checks, ..ServiceDefinition::default() }
+}
+
+async fn reload(world: &World, at: usize) {
+    let Some(agent) = world.agent(at) else { return };
+    let services = vec![service(SERVICE, vec![CheckDefinition { ttl: TTL, ..CheckDefinition::default() }])];
+    let files = FileDefinitions { services, checks: Vec::new(), token: world.token() };
+    agent.local().reload(files).await.expect("the files are valid");
+}
+
+async fn report(world: &World, at: usize, status: &str) {
+    let agent = world.agent(at).expect("it runs");
+    agent.local().update_ttl(CHECK, status, "").await.expect("it has the check");
+}
+
+fn is_listed(state: &Store, node: &str) -> bool {
+    let query = Query::ServiceHealth {
+        tenancy: Tenancy::default(),
+        peer: PeerName::default(),
+        service: SERVICE.into(),
+        lookup: ServiceLookup::Plain,
+        tags: Vec::new(),
+        passing_only: true,
+    };
+    let QueryResult::ServiceHealth(rows) = run_query(state, &query, &[]).0 else { panic!("no instances") };
+    rows.iter().any(|row| row.node.name.as_str() == node)
+}
+
+fn holds_lock(state: &Store, node: &str) -> bool {
+    let query = Query::KvGet { tenancy: Tenancy::default(), key: node.into() };
+    matches!(run_query(state, &query, &[]).0, QueryResult::Kv(Some(entry)) if entry.session.is_some())
+}
+
+/// Starts the instances and takes the locks.
+async fn deploy(world: &World, clients: &[usize]) {
+    for &at in clients {
+        reload(world, at).await;
+    }
+    await_that(world, "the instances do not start", async || {
+        for &at in clients {
+            report(world, at, status::PASSING).await;
+        }
+        let Some(leader) = world.leader(PRIMARY) else { return Some("no leader".into()) };
+        clients.iter().map(|at| world.name(*at)).find(|name| !is_listed(&leader.state(), name))
+    })
+    .await;
+    for name in clients.iter().map(|at| world.name(*at)) {
+        let (id, node_checks) = (Str::new(&name), vec![SERF_HEALTH.into()]);
+        let session =
+            Session { id: id.clone(), node: name.as_str().into(), node_checks, ..Session::default() };
+        let take = Command::Batch(vec![Command::SessionCreate(Box::new(session)), lock(&name, &id)]);
+        world.leader(PRIMARY).expect("it is healed").propose(take).await.expect("a lock");
+    }
+}
+
+async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Store) {
+    let (leading, servers) = (leader(world), world.servers(PRIMARY));
+    let block_gossip = |at: usize, is_mutual: bool| {
+        for other in world.all().into_iter().filter(|other| *other != at) {
+            world.net.block_gossip(world.ip(at), world.ip(other));
+            if is_mutual {
+                world.net.block_gossip(world.ip(other), world.ip(at));
+            }
+        }
+    };
+    match incident {
+        Incident::FullDisks => {
+            servers.iter().for_each(|at| world.disk(*at).limit_space(0));
+            // The servers measure their disks once a second.
+            sleep(2 * SYNC_BOUND / 3).await;
+            for agent in clients.iter().filter_map(|at| world.agent(*at)) {
+                let new = service("new", Vec::new());
+                agent
+                    .local()
+                    .register_service(new, Source::Api, true, world.token())
+                    .await
+                    .expect("it is valid");
+            }
+        }
+        Incident::Reloads => {}
+        Incident::LeaderWithoutGossip => block_gossip(leading, true),
+        Incident::LeaderWithoutOutgoingGossip => block_gossip(leading, false),
+        Incident::FollowerWithoutGossip => {
+            block_gossip(servers.into_iter().find(|at| *at != leading).expect("a follower"), true);
+        }
+        Incident::Restore => restore_from(world, &world.leader(PRIMARY).expect("it is healed"), backup).await,
+    }
+}
+
+/// Causes the incident and the failure that `seed` selects, and checks both invariants until the incident ends.
+pub async fn during_incident(world: &Arc<World>, seed: u64, rng: &mut impl Rng) {
+    // Twelve consecutive seeds pair each incident with a death, and with one other failure.
+    let (round, position) = ((seed / 6) as usize, (seed % 6) as usize);
+    let incident = INCIDENTS[position];
+    let failure = if round % 2 == 0 { Failure::Death } else { OTHER_FAILURES[(round / 2 + position) % 3] };
+    for n in 3..=rng.random_range(3..6) {
+        world.add(format!("c{n}"), PRIMARY, None);
+    }
+    heal(world).await;
+    let clients = world.find(|host| !host.is_server);
+    let victim = *clients.choose(rng).expect("clients");
+    let backup = (*world.leader(PRIMARY).expect("it is healed").state()).clone();
+    deploy(world, &clients).await;
+    world.note(&format!("{incident:?}, and {failure:?} on {}", world.name(victim)));
+    begin(world, incident, &clients, backup).await;
+
+    let (begun, mut failed) = (Instant::now(), None);
+    let (is_restored, fails_at) = (incident == Incident::Restore, begun + STEP * rng.random_range(0..40));
+    let bound = match failure {
+        Failure::Death => DEATH_BOUND,
+        Failure::Silence => TTL + SYNC_BOUND,
+        Failure::FailingCheck | Failure::Maintenance => SYNC_BOUND,
+    };
+    while begun.elapsed() < DURATION && world.journal.failures().is_empty() {
+        if failed.is_none() && Instant::now() >= fails_at {
+            world.note("the victim fails");
+            failed = Some(Instant::now());
+            match (failure, world.agent(victim).expect("it runs")) {
+                (Failure::Death, _) => world.crash(victim, HostState::Silent, rng),
+                (Failure::Maintenance, agent) => {
+                    agent
+                        .local()
+                        .service_maintenance(SERVICE, true, "", world.token())
+                        .await
+                        .expect("it has the service");
+                }
+                (Failure::FailingCheck | Failure::Silence, _) => {}
+            }
+        }
+        for &at in &clients {
+            match failed.filter(|_| at == victim).map(|_| failure) {
+                None | Some(Failure::Maintenance) => report(world, at, status::PASSING).await,
+                Some(Failure::FailingCheck) => report(world, at, status::CRITICAL).await,
+                Some(Failure::Death | Failure::Silence) => {}
+            }
+            if incident == Incident::Reloads {
+                reload(world, at).await;
+            }
+        }
+        sleep(STEP).await;
+        let Some(state) = world.leader(PRIMARY).map(|leader| leader.state()) else { continue };
+        for &at in &clients {
+            let (name, since) = (world.name(at), failed.filter(|_| at == victim));
+            let (is_listed, holds_lock) = (is_listed(&state, &name), holds_lock(&state, &name));
+            let is_dead = since.is_some() && failure == Failure::Death;
+            let is_late = since.is_some_and(|since| since.elapsed() > bound);
+            let is_wrong = if since.is_some() {
+                is_late && (is_listed || (is_dead && holds_lock))
+            } else {
+                !is_listed && (!is_restored || begun.elapsed() > RESTORE_BOUND)
+            };
+            if is_wrong || (!holds_lock && !is_dead && !is_restored) {
+                let truth = since.map_or_else(
+                    || "is healthy".into(),
+                    |since| format!("has had {failure:?} for {:?}", since.elapsed()),
+                );
+                world.journal.fail(format!(
+                    "during {incident:?}, {name} {truth}; listed: {is_listed}, lock: {holds_lock}"
+                ));
+            }
+        }
+    }
+    if world.journal.failures().is_empty() {
+        heal(world).await;
+    }
+}
