@@ -59,6 +59,7 @@ pub(crate) fn start(
         let leadership = consensus.terms(&server.hub, tasks);
         CaRotation::start(authority.clone(), own.clone(), own.clone(), leadership, tasks);
     }
+    let hub = server.hub.clone();
     federation::start(
         convert::federation(&config),
         federation::Deps {
@@ -71,5 +72,6 @@ pub(crate) fn start(
             tasks: tasks.clone(),
             status: server.replication.clone(),
         },
+        Arc::new(move || hub.load().expected_primary()),
     );
 }

@@ -82,6 +82,13 @@ pub(crate) fn view(
                 lag: r.succeeded.map(|at| at.elapsed()),
                 last_error: r.last_error,
             })
+            .chain(server.replication.hold().map(|last_error| ReplicationView {
+                kind: Str::new_static("deletions"),
+                healthy: false,
+                index: 0,
+                lag: None,
+                last_error,
+            }))
             .collect(),
     }
 }

@@ -208,6 +208,9 @@ impl Gauges {
 
 impl ServerGauges {
     fn replication(&self) {
+        self.metrics
+            .gauge("leader.replication.held", &[])
+            .set(bool_value(self.parts.replication.hold().is_some()));
         for (kind, replication) in self.parts.replication.all() {
             let own = [kind.as_str()];
             // Praetor replicates ACL policies, roles and tokens together. Report that status under each of Consul's three metric names.

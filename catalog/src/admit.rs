@@ -137,6 +137,7 @@ impl Store {
             Command::Revised(command) | Command::Stamped { command, .. } => self.admit_part(command),
             Command::External(command) => self.admit_external(command),
             Command::KvReplica(command) => self.admit_replica(command),
+            Command::Primary(command) => Self::admit_primary(command),
             Command::KvHistory(command) => self.admit_history(command),
             Command::Acl(change) => self.acl.admit_name(change),
             Command::ConfigEntrySet { entry, .. } => self.admit_entry(entry),

@@ -16,7 +16,7 @@ use types::{
     command::Deregister,
     external::{
         CheckResult, CheckedPartition, Checker, ExternalCommand, ExternalOp, ExternalQuery, ExternalRows,
-        RESULTS_MAX,
+        RESULTS_MAX, UNMARKED_MAX,
     },
     hash::{fnv1, fnv1a},
     record::{
@@ -58,9 +58,13 @@ fn checker_of<'a>(checkers: &'a OrdMap<Str, u64>, node: &str) -> Option<&'a Str>
 }
 
 impl Store {
-    fn external_nodes(&self, partition: &str) -> impl Iterator<Item = &Arc<NodeRow>> + use<'_> {
+    fn partition_nodes(&self, partition: &str) -> impl Iterator<Item = &Arc<NodeRow>> + use<'_> {
         let table = self.catalog.node_table(&Tenancy::new(partition, ""), &PeerName::default());
-        table.into_iter().flat_map(|table| table.rows.values()).filter(|row| is_external(row))
+        table.into_iter().flat_map(|table| table.rows.values())
+    }
+
+    fn external_nodes(&self, partition: &str) -> impl Iterator<Item = &Arc<NodeRow>> + use<'_> {
+        self.partition_nodes(partition).filter(|row| is_external(row))
     }
 
     /// If the partition has no checker agents left, returns its external checks that are not yet critical.
@@ -85,6 +89,12 @@ impl Store {
                     .map(|(partition, checkers)| self.checked_partition(partition, checkers, *count_checks))
                     .collect(),
             ),
+            ExternalQuery::Unmarked { partition } => {
+                let unmarked = self.partition_nodes(partition).filter(|row| {
+                    !is_external(row) && !has_agent(row) && runnable_checks(row).next().is_some()
+                });
+                ExternalRows::Unmarked(unmarked.take(UNMARKED_MAX).map(|row| row.node.name.clone()).collect())
+            }
             ExternalQuery::Assigned { partition, checker, known } => {
                 let checkers = self.checkers.get(partition).cloned().unwrap_or_default();
                 let nodes = self

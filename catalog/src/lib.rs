@@ -35,6 +35,7 @@ mod namespace_defaults;
 mod owners;
 mod peering;
 mod prefix_map;
+mod primary;
 mod query;
 mod restore;
 mod revised;

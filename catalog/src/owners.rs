@@ -106,6 +106,7 @@ impl Store {
             | Command::KvHistory(_)
             | Command::KvReplica(_)
             | Command::External(_)
+            | Command::Primary(_)
             | Command::ReplicateTenancies(_)
             | Command::EnableGatewayVips
             | Command::PreparedQueryRe2Set { .. } => Ok(()),

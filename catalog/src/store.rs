@@ -52,6 +52,7 @@ pub struct Store {
     pub(crate) catalog: CopyOnWrite<Catalog>,
     /// The index of each checker's last report, by partition. A partition stays when it loses its checkers.
     pub(crate) checkers: OrdMap<Str, OrdMap<Str, u64>>,
+    pub(crate) expected_primary: Option<Str>,
     pub(crate) kv: Scoped<KvTable>,
     pub(crate) histories: PrefixMap<Arc<History>>,
     pub(crate) replicas: PrefixMap<ReplicaPrefix>,
@@ -86,6 +87,7 @@ const _: () = {
             index,
             catalog,
             checkers,
+            expected_primary,
             kv,
             histories,
             replicas,
@@ -109,6 +111,7 @@ const _: () = {
             index,
             catalog,
             checkers,
+            expected_primary,
             kv,
             histories,
             replicas,

@@ -30,6 +30,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} led while it was cut off from gossip, and marked nobody as failed. Check its gossip port."
+      - alert: PraetorReplicationHeld
+        expr: max by (job) (consul_leader_replication_held) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The primary of {{ $labels.job }} is another cluster than before, so deletions are not replicated. See `praetor operator federation`."
       - alert: PraetorSlowFollower
         expr: consul_raft_leader_lastContact{quantile="0.9"} > 200
         for: 5m

@@ -36,6 +36,7 @@ NEVER_SUCCEED = {
     "auth_oidc_callback": "needs an identity provider",
     "auth_oidc_url": "needs an identity provider",
     "operator_release_external_checks": "needs a checker, which would connect to generated addresses",
+    "operator_accept_primary": "needs a secondary datacenter",
     "replication_enable": "needs a secondary datacenter",
     "replication_disable": "needs a secondary datacenter",
     "operator_remove_peer": "needs a second server",

@@ -2,7 +2,7 @@
 /** A summary of the datacenter, its servers, and the checks that fail. */
 
 import { href, node, service } from '../address.js';
-import { live, login, may } from '../api.js';
+import { live, login, may, read } from '../api.js';
 import { h, mark, quantity, replace, table, time, trouble, worse } from '../dom.js';
 import { checker, severity } from '../entry-status.js';
 import { access } from '../graph-model.js';
@@ -36,6 +36,14 @@ const servers = (found) => h('div', null,
   withoutGossip(found.Servers || []),
   h('p', null, found.Healthy ? mark('passing', `Healthy; failure tolerance: ${found.FailureTolerance}`) : mark('critical', `Unhealthy; failure tolerance: ${found.FailureTolerance}`)),
   table(['Server', 'Status', 'Role', 'Address'], (found.Servers || []).map((/** @type {any} */ s) => [node(s.Name), mark(s.Healthy ? 'passing' : 'critical', s.Healthy ? 'healthy' : s.Disk ? `disk ${s.Disk.replace('-', ' ')}` : s.SerfStatus), s.Leader ? 'leader' : s.Voter ? 'voter' : 'non-voter', s.Address]), 'Servers'));
+
+/** Shows why a secondary datacenter holds the deletions of its primary, if it does. @param {Element} into @param {AbortSignal} signal */
+async function showHold(into, signal) {
+  if (!await may('operator', 'read')) return;
+  const { Replication } = await read('operator/federation', {}, signal);
+  const hold = Replication.find((/** @type {{ Kind: string }} */ one) => one.Kind === 'deletions');
+  if (hold) replace(into, h('p', null, mark('critical', `Replication: ${hold.LastError}`)));
+}
 
 /** A tile that shows one statistic of the summary. @param {string} title */
 function tile(title) {
@@ -82,7 +90,7 @@ function nodeStatuses(nodes, failing) {
 /** @param {import('../main.js').Context} context */
 export async function show({ signal }) {
   const tiles = { servers: tile('Servers'), nodes: tile('Nodes'), services: tile('Services'), calls: tile('Mesh connections'), problems: tile('Config problems') };
-  const [checks, raft, note] = [h('div'), h('div'), h('div')];
+  const [checks, raft, note, hold] = [h('div'), h('div'), h('div'), h('div')];
   // Responses to anonymous requests do not indicate ACL filtering, so check the permissions.
   const everything = (await Promise.all([may('node', 'read'), may('service', 'read')])).every(Boolean);
   /** @type {{ failing?: Check[], complete?: boolean, nodes?: { Node: string }[], services?: import('./services.js').Service[] }} */
@@ -114,6 +122,8 @@ export async function show({ signal }) {
   live('catalog/nodes', {}, (nodes) => update({ nodes }), fail(note, tiles.nodes), signal);
   const check = checker((checked) => showProblems(tiles.problems, checked, everything), signal);
   check();
+  // The section on the servers reports the same errors, such as a missing leader.
+  showHold(hold, signal).catch(() => {});
   const summary = h('ul.tiles', { 'aria-label': 'Summary' }, Object.values(tiles).map((one) => one.node));
-  return { title: 'Overview', node: h('div', null, h('h1', null, 'Overview'), summary, note, h('h2', null, 'Servers'), raft, h('h2', null, 'Health checks'), checks) };
+  return { title: 'Overview', node: h('div', null, h('h1', null, 'Overview'), summary, note, hold, h('h2', null, 'Servers'), raft, h('h2', null, 'Health checks'), checks) };
 }

@@ -48,7 +48,9 @@ impl Store {
             }
             Command::Kv { tenancy, op } => self.apply_kv(ctx, tenancy, op, changes),
             Command::CaSet { expect_index, config, state, roots } => {
-                self.authority.set(index, *expect_index, config, state, roots, changes)
+                let response = self.authority.set(index, *expect_index, config, state, roots, changes);
+                self.forget_implied_primary();
+                response
             }
             Command::Acl(command) => answer(self.acl.apply(ctx, command, rules, changes)),
             Command::CaSerial => CommandResponse::Number(self.authority.next_serial()),
@@ -164,6 +166,10 @@ impl Store {
                 .map_or_else(CommandResponse::Refused, CommandResponse::Export),
             Command::External(command) => answer(self.apply_external(ctx, command, changes)),
             Command::KvReplica(command) => self.apply_replica(ctx, command, changes),
+            Command::Primary(command) => {
+                self.apply_primary(command);
+                CommandResponse::Ok
+            }
             Command::KvHistory(command) => self.apply_history(index, command),
             Command::Stamped { .. } => CommandResponse::Refused("only a whole log entry has a stamp".into()),
             Command::Revised(_) => CommandResponse::Refused("the command has no revised form".into()),

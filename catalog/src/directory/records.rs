@@ -44,6 +44,9 @@ impl Store {
                 heartbeats: checkers.clone().into_iter().collect(),
             });
         }
+        if let Some(domain) = &self.expected_primary {
+            parts.head(Record::ExpectedPrimary(domain.clone()));
+        }
         self.staging.iter().for_each(|staging| staging.save(parts));
     }
 
@@ -108,6 +111,7 @@ impl Store {
             Record::Checkers { partition, heartbeats } => {
                 self.checkers.insert(partition, heartbeats.into_iter().collect());
             }
+            Record::ExpectedPrimary(domain) => self.expected_primary = Some(domain),
             Record::ReplicaPrefix(row) => {
                 self.replicas.0.insert((row.tenancy.clone(), row.prefix.clone()), row);
             }

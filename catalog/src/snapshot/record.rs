@@ -56,6 +56,7 @@ impl Record {
             Self::KvUndo { .. } => "KVSVersion",
             Self::ReplicaPrefix(_) => "KVSReplicaPrefix",
             Self::Checkers { .. } => "ExternalCheckers",
+            Self::ExpectedPrimary(_) => "ExpectedPrimary",
             // Indexes of tables and names, and what frames the rest.
             Self::Start { .. }
             | Self::NodeTable { .. }
@@ -266,6 +267,8 @@ pub(crate) enum Record {
         heartbeats: Vec<(Str, u64)>,
     },
     ReplicaPrefix(ReplicaPrefix),
+    /// Needs format 6.
+    ExpectedPrimary(Str),
 }
 
 /// ACL state that belongs to no row.

@@ -9,12 +9,13 @@ use types::format::{FIRST, Requirement, of_snapshot};
 
 impl Store {
     /// Returns a lower bound on the storage format that this state requires. It runs in constant time, because it checks only for the
-    /// features of format 5.
+    /// features of formats 5 and 6.
     pub fn format_in_use(&self) -> u8 {
         let features = [
             (self.histories.0.len(), types::kv_history::FORMAT),
             (self.replicas.0.len(), types::kv_replica::FORMAT),
             (self.checkers.len(), types::external::FORMAT),
+            (self.expected_primary.iter().len(), types::primary::FORMAT),
         ];
         features.into_iter().filter(|(rows, _)| *rows > 0).map(|(_, format)| format).fold(FIRST, u8::max)
     }

@@ -64,6 +64,7 @@ pub(super) fn released_format(record: &Record) -> u8 {
         | Record::KvUndo { .. }
         | Record::ReplicaPrefix(_)
         | Record::Checkers { .. } => 5,
+        Record::ExpectedPrimary(_) => 6,
         Record::Start { .. }
         | Record::NodeTable { .. }
         | Record::ServiceTable { .. }
@@ -134,6 +135,7 @@ fn name(record: &Record) -> Option<String> {
         | Record::ExportResources { partition, .. }
         | Record::Checkers { partition, .. } => partition.to_string(),
         Record::HistoryPrefix { tenancy, prefix, .. } => within(tenancy, prefix),
+        Record::ExpectedPrimary(domain) => domain.to_string(),
         Record::ReplicaPrefix(row) => within(&row.tenancy, &row.prefix),
         Record::AclToken(row) => within(&row.tenancy, &row.accessor),
         Record::AclPolicy(row) => within(&row.tenancy, &row.name),

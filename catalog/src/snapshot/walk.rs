@@ -51,6 +51,7 @@ impl Seen<'_> {
             | Record::KvUndo { .. }
             | Record::ReplicaPrefix(_)
             | Record::Checkers { .. }
+            | Record::ExpectedPrimary(_)
             | Record::Tombstone { .. }
             | Record::Autopilot(_)
             | Record::End { .. }

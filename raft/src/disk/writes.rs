@@ -81,6 +81,7 @@ pub(crate) fn adds_data(command: &Command, state: &Store) -> bool {
         | Command::ExpireKeys { .. }
         | Command::KvHistory(_)
         | Command::External(_)
+        | Command::Primary(_)
         | Command::RestoreCommit { .. }
         | Command::RestoreAbort
         | Command::PartitionDelete { .. }

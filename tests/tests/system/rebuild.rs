@@ -1,5 +1,6 @@
 //! Servers that are rebuilt with empty disks while the other agents keep running.
 
+use crate::secured::run;
 use anyhow::{Context, Result, ensure};
 use harness::cluster::{Cluster, Node, wait_for};
 
@@ -83,4 +84,89 @@ fn a_client_with_auto_encrypt_gets_a_certificate_from_a_rebuilt_server() -> Resu
     std::fs::remove_dir_all(server.data_dir())?;
     server.start()?;
     wait_for_write(&cluster, "client1", "dc1", "new")
+}
+
+/// Waits until the secondary `server2` has exactly these keys and config entries, and holds deletions or does not.
+fn wait_for_replica(cluster: &Cluster, names: &[&str], is_held: bool) -> Result<()> {
+    let node = cluster.node("server2")?;
+    let listed = |path, field| {
+        let rows = node.get(path).unwrap_or_default();
+        Vec::from_iter(
+            rows.as_array().into_iter().flatten().filter_map(|row| Some(row[field].as_str()?.to_owned())),
+        )
+    };
+    let matches = || {
+        let view = node.get("/v1/operator/federation")?;
+        let rows = view["Replication"].as_array()?;
+        let holds = |kind| {
+            rows.iter().any(|row| {
+                row["Kind"] == kind
+                    && row["Healthy"] == false
+                    && row["LastError"].to_string().contains("are held")
+            })
+        };
+        (["deletions", "kv", "config-entries"].map(holds) == [is_held; 3]
+            && listed("/v1/kv/k?recurse", "Key") == names
+            && listed("/v1/config/service-defaults", "Name") == names)
+            .then_some(())
+    };
+    wait_for(&format!("{names:?} in the secondary, held: {is_held}"), matches)
+        .map(drop)
+        .with_context(|| cluster.logs())
+}
+
+/// Starts `server1` as an empty primary, and writes a key and a config entry there. Returns its trust domain once the secondary has that too.
+fn new_primary(cluster: &mut Cluster, name: &str) -> Result<String> {
+    let primary = cluster.node_mut("server1")?;
+    if primary.runs() {
+        primary.kill();
+        std::fs::remove_dir_all(primary.data_dir())?;
+    }
+    start(cluster, "server1", "dc1", &[])?;
+    let domain = |node| {
+        Some(cluster.node(node).ok()?.get("/v1/connect/ca/roots")?["TrustDomain"].as_str()?.to_owned())
+    };
+    let shared =
+        || domain("server1").filter(|own| !own.is_empty() && domain("server2").as_ref() == Some(own));
+    let (domain, _) = wait_for("the same trust domain", shared).with_context(|| cluster.logs())?;
+    let entry = format!(r#"{{"Kind":"service-defaults","Name":"{name}"}}"#);
+    for (path, body) in [(format!("/v1/kv/{name}"), ""), ("/v1/config".to_owned(), &entry)] {
+        ensure!(cluster.node("server1")?.call("PUT", &path, body).body.trim() == "true");
+    }
+    Ok(domain)
+}
+
+#[test]
+fn deletions_of_another_primary_wait_for_its_backup_or_an_operator() -> Result<()> {
+    let mut cluster = Cluster::new(2, 0)?;
+    start(&mut cluster, "server2", "dc2", &["127.0.0.1"])?;
+    new_primary(&mut cluster, "k1")?;
+    let backup = cluster.dir().join("primary.snap").display().to_string();
+    run(cluster.node("server1")?, "", &["snapshot", "save", &backup])?;
+    run(cluster.node("server2")?, "", &["kv", "replication", "enable", "k"])?;
+    wait_for_replica(&cluster, &["k1"], false)?;
+
+    let domain = new_primary(&mut cluster, "k2")?;
+    wait_for_replica(&cluster, &["k1", "k2"], true)?;
+    let held = cluster.dir().join("secondary.snap").display().to_string();
+    run(cluster.node("server2")?, "", &["snapshot", "save", &held])?;
+    run(cluster.node("server2")?, "", &["snapshot", "restore", &held])?;
+    cluster.node_mut("server2")?.kill();
+    cluster.node_mut("server2")?.start()?;
+    wait_for_replica(&cluster, &["k1", "k2"], true)?;
+
+    let accept =
+        |node, domain| run(cluster.node(node)?, "", &["operator", "federation", "-accept-primary", domain]);
+    ensure!(accept("server1", &domain).is_err() && accept("server2", "dc1").is_err());
+    accept("server2", &domain)?;
+    wait_for_replica(&cluster, &["k2"], false)?;
+    ensure!(!run(cluster.node("server2")?, "", &["operator", "format"])?.contains("ExpectedPrimary"));
+
+    // The backup is of a cluster that is no longer the accepted one, unlike a new backup.
+    let newer = cluster.dir().join("newer.snap").display().to_string();
+    run(cluster.node("server1")?, "", &["snapshot", "save", &newer])?;
+    run(cluster.node("server1")?, "", &["snapshot", "restore", &backup])?;
+    wait_for_replica(&cluster, &["k1", "k2"], true)?;
+    run(cluster.node("server1")?, "", &["snapshot", "restore", &newer])?;
+    wait_for_replica(&cluster, &["k2"], false)
 }

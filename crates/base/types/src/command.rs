@@ -22,6 +22,7 @@ use crate::{
     names::{CheckId, DatacenterName, NodeName, PeerName, ServiceId, ServiceName, Str, Tenancy},
     peering::{self, PeeringCommand},
     prepared::PreparedQuery,
+    primary::{self, PrimaryCommand},
     query::PartitionDetails,
     record::{FederationState, HealthCheck, Locality, Map, Namespace, NodeService, Partition, Session},
     txn::{TxnAnswer, TxnOp},
@@ -426,6 +427,8 @@ pub enum Command {
     External(Box<ExternalCommand>),
     /// Changes a KV prefix that is replicated from the primary datacenter.
     KvReplica(Box<ReplicaCommand>),
+    /// Changes which cluster may delete replicated data.
+    Primary(PrimaryCommand),
 }
 
 /// The difference between the partitions and namespaces of the primary datacenter and the local ones.
@@ -556,6 +559,8 @@ impl Command {
                 ExternalOp::Report { .. } | ExternalOp::Release => local(external::FORMAT),
                 ExternalOp::Expire { .. } | ExternalOp::FailUnchecked => own(external::FORMAT),
             },
+            Self::Primary(PrimaryCommand::Keep) => own(primary::FORMAT),
+            Self::Primary(PrimaryCommand::Accept(_)) => local(primary::FORMAT),
             Self::EnableGatewayVips | Self::ReplicateTenancies(_) => own(3),
             Self::Peering(_) => own(peering::FORMAT),
             Self::Acl(command) => Facts { writer: command.writer(), global: command.is_global(), format: 2 },

@@ -8,6 +8,8 @@ use std::sync::Arc;
 pub const FORMAT: u8 = 5;
 /// Maximum number of results in one [`ExternalOp::Report`].
 pub const RESULTS_MAX: usize = 256;
+/// Maximum number of nodes in [`ExternalRows::Unmarked`].
+pub const UNMARKED_MAX: usize = 100;
 
 /// A Raft command that updates a partition's external checks, or the agents that run them (checkers).
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -77,6 +79,11 @@ pub enum ExternalQuery {
         /// Digest of the checks that the checker already has.
         known: Option<u64>,
     },
+    /// Finds the checks of a partition that nobody runs, because their node has neither an agent nor the metadata. Needs format 6.
+    Unmarked {
+        /// The partition.
+        partition: Str,
+    },
 }
 
 /// The result of an [`ExternalQuery`].
@@ -91,6 +98,8 @@ pub enum ExternalRows {
         /// The checks assigned to the agent; `None` if they are unchanged since the digest that it sent.
         checks: Option<Vec<Arc<HealthCheck>>>,
     },
+    /// The first [`UNMARKED_MAX`] nodes with such a check.
+    Unmarked(Vec<NodeName>),
 }
 
 /// A partition whose external checks are run by agents.

@@ -12,7 +12,7 @@ pub const FIRST: u8 = 1;
 pub const TAGGED: u8 = 4;
 /// The first format with [`Rules::Revised`].
 pub const REVISED: u8 = 5;
-/// The first format in which a forwarded request names its origin. It stores nothing new.
+/// The first format in which a forwarded request names its origin.
 pub const RELAYED: u8 = 6;
 /// The gossip tag in which agents advertise their format. The first release does not set it.
 pub const TAG: &str = "fmt";

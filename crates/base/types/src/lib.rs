@@ -29,6 +29,7 @@ pub mod names;
 pub mod net;
 pub mod peering;
 pub mod prepared;
+pub mod primary;
 pub mod query;
 pub mod record;
 pub mod service_ports;

@@ -2,6 +2,7 @@
 
 use crate::{
     acl::AclReplicator,
+    guard::{Expected, Guard},
     prefixes,
     replicate::{Kind, published, same_instances},
     status::Status,
@@ -81,7 +82,10 @@ pub struct Deps {
 }
 
 /// Starts the federation tasks, which run only while this server is the leader.
-pub fn start(settings: Settings, deps: Deps) {
+pub fn start(settings: Settings, mut deps: Deps, expected: Expected) {
+    let (query, submit, status) = (deps.query.clone(), deps.submit.clone(), deps.status.clone());
+    let guard = Arc::new(Guard { settings: settings.clone(), query, submit, expected, status });
+    deps.submit = guard.clone();
     let tasks = deps.tasks.clone();
     tasks.spawn_critical("federation duties", async move {
         let stop = deps.tasks.shutdown().clone();
@@ -91,7 +95,7 @@ pub fn start(settings: Settings, deps: Deps) {
             let is_leader = leadership.borrow_and_update().is_some();
             let work = async {
                 if is_leader {
-                    duties.run().await;
+                    duties.run(&guard).await;
                 } else {
                     std::future::pending::<()>().await;
                 }
@@ -114,7 +118,7 @@ struct Duties {
 }
 
 impl Duties {
-    async fn run(&self) {
+    async fn run(&self, guard: &Guard) {
         if self.settings.is_primary() {
             tokio::join!(self.publish(), self.prune());
         } else {
@@ -128,6 +132,7 @@ impl Duties {
             };
             tokio::join!(
                 self.publish(),
+                guard.watch(),
                 namespaces,
                 entries,
                 states,

@@ -30,25 +30,38 @@ impl Replication {
 
 /// The replication status by kind, shared between clones. Empty unless this server leads a secondary datacenter.
 #[derive(Clone, Default, Debug)]
-pub struct Status(Arc<Mutex<BTreeMap<Kind, Replication>>>);
+pub struct Status {
+    kinds: Arc<Mutex<BTreeMap<Kind, Replication>>>,
+    hold: Arc<Mutex<Option<Str>>>,
+}
 
 impl Status {
     /// Returns the current status of each kind.
     pub fn all(&self) -> Vec<(Kind, Replication)> {
-        self.0.lock().iter().map(|(k, r)| (*k, r.clone())).collect()
+        self.kinds.lock().iter().map(|(k, r)| (*k, r.clone())).collect()
+    }
+
+    /// Why deletions are held, if they are.
+    pub fn hold(&self) -> Option<Str> {
+        self.hold.lock().clone()
+    }
+
+    pub(crate) fn replace_hold(&self, reason: Option<Str>) -> Option<Str> {
+        std::mem::replace(&mut self.hold.lock(), reason)
     }
 
     pub(crate) fn clear(&self) {
-        self.0.lock().clear();
+        self.replace_hold(None);
+        self.kinds.lock().clear();
     }
 
     pub(crate) fn set(&self, kind: Kind, replication: Replication) {
-        self.0.lock().insert(kind, replication);
+        self.kinds.lock().insert(kind, replication);
     }
 
     /// Records a success. Returns whether the previous attempt had failed.
     pub(crate) fn succeeded(&self, kind: Kind, index: u64) -> bool {
-        let mut all = self.0.lock();
+        let mut all = self.kinds.lock();
         let one = all.entry(kind).or_default();
         (one.index, one.succeeded) = (index, Some(Instant::now()));
         std::mem::take(&mut one.failures) > 0
@@ -56,7 +69,7 @@ impl Status {
 
     /// Records a failure, and returns the number of consecutive failures.
     pub(crate) fn failed(&self, kind: Kind, error: Str) -> u32 {
-        let mut all = self.0.lock();
+        let mut all = self.kinds.lock();
         let one = all.entry(kind).or_default();
         (one.failed, one.last_error) = (Some(Instant::now()), error);
         one.failures = one.failures.saturating_add(1);

@@ -3,7 +3,7 @@
 //! The secondary stores each of the primary's rows and marks the row as replicated. Only marked rows are ever removed, so rows that the
 //! secondary created itself under an earlier release are preserved.
 
-use crate::replicate::batches;
+use crate::{guard::deletes, replicate::batches};
 use rpc::{Reader, Writer};
 use runtime::BoxFuture;
 use serde::Serialize;
@@ -116,7 +116,7 @@ impl TenancyReplicator {
         let (remote, local) = (self.read(Some(&self.primary)).await?, self.read(None).await?);
         let commands = plan(&local, &remote)
             .ok_or_else(|| RequestError::Malformed("partitions and namespaces expected".into()))?;
-        *removing = commands.iter().any(removes);
+        *removing = commands.iter().any(deletes);
         for command in commands {
             self.submit.submit(None, &self.token, command).await?;
         }
@@ -158,7 +158,7 @@ impl Writer for TenancyReplicator {
             if self.lacks_any(tenancies(&command)).await {
                 self.try_sync().await;
             }
-            let may_empty = removes(&command);
+            let may_empty = deletes(&command);
             let done = self.submit.submit(datacenter.as_deref(), &token, command).await?;
             if may_empty && *self.removing.lock().await {
                 self.try_sync().await;
@@ -182,17 +182,6 @@ fn tenancies(command: &Command) -> BTreeSet<&Tenancy> {
     }
     all.retain(|tenancy| !tenancy.is_default());
     all
-}
-
-fn removes(command: &Command) -> bool {
-    match command {
-        Command::ReplicateTenancies(changes) => {
-            !(changes.removed_namespaces.is_empty() && changes.removed_partitions.is_empty())
-        }
-        Command::ReplicateConfigEntries { delete, .. } => !delete.is_empty(),
-        Command::Acl(change) => matches!(&**change, AclCommand::Replicate(rows) if rows.removals() > 0),
-        _ => false,
-    }
 }
 
 #[cfg(test)]

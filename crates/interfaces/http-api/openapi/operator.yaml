@@ -138,6 +138,16 @@ operations:
     with: [stale]
     responses:
       "200": Federation | The server's view.
+  PUT /v1/operator/federation/primary:
+    id: operator_accept_primary
+    summary: Accept another cluster as the primary datacenter
+    about: The secondary then deletes what that cluster lacks. Not in Consul. See [federation](../how-to/federation.md#rebuild-or-remove-a-datacenter).
+    acl: operator:write
+    scope: [dc]
+    params:
+      trust-domain!: string | The trust domain of the new primary.
+    responses:
+      "200": boolean | Always true.
   GET /v1/operator/format:
     id: operator_format
     summary: Read the storage format that limits a rollback
@@ -339,7 +349,7 @@ objects:
   Replication:
     about: The replication of one kind of data.
     fields:
-      Kind!: string | The kind, such as `acl`.
+      Kind!: string | The kind, such as `acl`. The kind `deletions` is listed while those are held.
       Healthy!: boolean | Whether it works.
       Index!: uint64 | Last index of the primary that was replicated.
       LagMs!: number? | Milliseconds since it was last known to be current.
@@ -419,6 +429,7 @@ objects:
     fields:
       Partition!: string | The partition's name.
       Checkers!: Checker[] | Agents that run the checks. Without any, the checks turn critical.
+      UncheckedNodes: string[] | Up to 100 nodes whose checks nobody runs, because they have neither an agent nor `external-node=true`. Missing with servers before 0.4.0.
   Checker:
     about: An agent that runs external checks.
     fields:

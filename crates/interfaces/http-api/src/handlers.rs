@@ -309,6 +309,7 @@ pub(crate) const TABLE: &[Route] = routes! {
     OPERATOR  "/v1/operator/autopilot/state" => Get THERE wait(operator::autopilot_state);
     OPERATOR  "/v1/operator/external-checks" => Get THERE wait(external_checks::list), Delete THERE wait(external_checks::release);
     OPERATOR  "/v1/operator/federation" => Get THERE wait(federation::view);
+    OPERATOR  "/v1/operator/federation/primary" => Put THERE wait(federation::accept_primary);
     OPERATOR  "/v1/operator/format" => Get THERE wait(format::report);
     OPERATOR  "/v1/operator/top" => Get THERE wait(top::report);
     OPERATOR  "/v1/operator/usage" => Get THERE wait(usage::usage);

@@ -25,6 +25,7 @@ use types::{
     external::{ExternalOp, ExternalQuery},
     peering::{PeeringQuery, PeeringRows},
     prepared::PreparedQuery,
+    primary::PrimaryCommand,
     query::{ChainParts, IntentionsAbout, Query, QueryResult, ServiceLookup},
     record::{Node, NodeService},
 };
@@ -86,7 +87,7 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         | Query::FederationStates
         | Query::FederationState { .. }
         | Query::AllConfigEntries => operator(Read),
-        Query::External(ExternalQuery::Partitions { .. }) => operator(Read),
+        Query::External(ExternalQuery::Partitions { .. } | ExternalQuery::Unmarked { .. }) => operator(Read),
         Query::External(ExternalQuery::Assigned { partition, .. }) => Need::Checker(partition.clone()),
         Query::CaConfig => operator(Write),
         Query::ExportResources { partition } => need(&Query::exported_services(partition), lists_keys),
@@ -471,7 +472,8 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
             ExternalOp::Expire { .. } | ExternalOp::FailUnchecked => return Err(denied().into()),
         },
         Command::KvReplica(command) => kv_prefixes::change_replica(caller, command)?,
-        Command::AutopilotSet { .. } => operator()?,
+        Command::AutopilotSet { .. } | Command::Primary(PrimaryCommand::Accept(_)) => operator()?,
+        Command::Primary(PrimaryCommand::Keep) => return Err(denied().into()),
         Command::Batch(commands) => batch(store, caller, commands)?,
         Command::ConfigEntrySet { entry, .. } => set_entry(store, caller, entry)?,
         Command::ConfigEntryDelete { tenancy, kind, name, .. } => {

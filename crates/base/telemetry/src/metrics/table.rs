@@ -187,6 +187,7 @@ pub const TABLE: &[Described] = &[
     gauge("leader.replication.federation-state.index", "index", NONE, Servers, "Index in the primary datacenter up to which federation states (mesh gateways) are replicated."),
     gauge("leader.replication.federation-state.lag", "seconds", NONE, Servers, "Time since the primary datacenter last responded to a replication query for federation states (mesh gateways), with or without changes."),
     gauge("leader.replication.federation-state.status", "0 or 1", NONE, Servers, "1 if the last attempt to replicate federation states (mesh gateways) succeeded."),
+    gauge("leader.replication.held", "0 or 1", NONE, Servers, "1 while replication holds its deletions, because the primary datacenter is another cluster than before."),
     gauge("leader.replication.kv.index", "index", NONE, Servers, "Index in the primary datacenter up to which all chosen KV prefixes are replicated."),
     gauge("leader.replication.kv.lag", "seconds", NONE, Servers, "Time since the least current KV prefix was confirmed to equal the primary's. Up to 12 while nothing changes."),
     gauge("leader.replication.kv.status", "0 or 1", NONE, Servers, "1 if the last attempt to replicate each KV prefix succeeded."),

@@ -1,6 +1,6 @@
 //! `/v1/internal/federation-state*`: mesh gateways of the datacenters.
 
-use super::common::ReplyFuture;
+use super::common::{ReplyFuture, configure};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -12,7 +12,11 @@ use crate::{
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::time::Duration;
-use types::query::{Query, QueryResponse, QueryResult};
+use types::{
+    command::Command,
+    primary::PrimaryCommand,
+    query::{Query, QueryResponse, QueryResult},
+};
 
 /// `/v1/operator/federation`: a server's view of the other datacenters. Not in Consul.
 pub(crate) fn view<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
@@ -45,6 +49,18 @@ pub(crate) fn view<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
             "Replication": view.replication.iter().map(replication).collect::<Vec<_>>(),
         });
         Ok(Reply::json(shown.to_string()))
+    })
+}
+
+/// `/v1/operator/federation/primary`. Not in Consul.
+pub(crate) fn accept_primary<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        let domain = ctx.params.get("trust-domain");
+        if domain.is_empty() {
+            return Err(HttpError::bad_request("Missing trust-domain"));
+        }
+        let command = Command::Primary(PrimaryCommand::Accept(types::Str::new(domain)));
+        configure(ctx, command).await.map(|_| Reply::bool(true))
     })
 }
 

@@ -95,6 +95,11 @@ pub(super) async fn for_log(
             "only a secondary datacenter can replicate a prefix, and this is the primary".into(),
         ));
     }
+    if matches!(command, Command::Primary(_)) && !service.access.secondary {
+        return Err(RequestError::Refused(
+            "only a secondary datacenter can accept a primary, and this is the primary".into(),
+        ));
+    }
     if matches!(command, Command::KvHistory(_) | Command::KvReplica(_)) {
         // Catch up first: a new leader may not yet have applied the command that configured this KV prefix.
         Box::pin(service.reach_read_point(server, deadline)).await?;

@@ -29,6 +29,8 @@ pub(crate) static COMMAND: Command = Command {
 struct Partition {
     partition: String,
     checkers: Vec<Checker>,
+    #[serde(default)]
+    unchecked_nodes: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -49,7 +51,12 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     let answer = client.get(PATH, query).and_then(|answer| answer.json::<Vec<Partition>>());
     let mut table = vec![row(["Partition", "Checker", "Checks"])];
-    for Partition { partition, checkers } in answer.map_err(Failure::request("Error listing the checkers"))? {
+    for Partition { partition, checkers, unchecked_nodes } in
+        answer.map_err(Failure::request("Error listing the checkers"))?
+    {
+        if !unchecked_nodes.is_empty() {
+            session.io.warn(format!("Warning: nobody runs the checks of these nodes in partition {partition}, because they lack the metadata external-node=true: {unchecked_nodes:?}"));
+        }
         if checkers.is_empty() {
             table.push(row([&partition, "(none)", "all critical"]));
         }

@@ -15,7 +15,14 @@ pub(crate) static FEDERATION: Command = Command {
     about: "Shows each remote datacenter as seen by the local leader: its servers,\n\
             reachability and latency, and the mesh gateways available and in use. In a\n\
             secondary datacenter, also shows replication from the primary.",
-    flags: &[Flag::new("verbose", Kind::Bool, "Also show the last error of components that have recovered.")],
+    flags: &[
+        Flag::new("verbose", Kind::Bool, "Also show the last error of components that have recovered."),
+        Flag::new(
+            "accept-primary",
+            Kind::Text,
+            "In a secondary datacenter that holds deletions: accept the cluster with this trust domain as the primary, and delete what it lacks.",
+        ),
+    ],
     common: Common::Server,
     run: federation,
 };
@@ -82,6 +89,14 @@ fn federation(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
     let verbose = session.flags.bool("verbose");
     let client = session.client()?;
+    if let Some(domain) = session.flags.given("accept-primary").map(str::to_owned) {
+        let query = client.scoped(Params::new().with("trust-domain", &domain));
+        client
+            .put("/v1/operator/federation/primary", query, "")
+            .map_err(Failure::request("Error accepting the primary"))?;
+        session.io.say(format!("Deletions are replicated from the primary with the trust domain {domain}"));
+        return Ok(());
+    }
     let answer = client.get("/v1/operator/federation", client.scoped(Params::new()));
     let view: Federation =
         answer.and_then(|a| a.json()).map_err(Failure::request("Error reading the federation"))?;
