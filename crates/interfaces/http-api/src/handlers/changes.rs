@@ -58,7 +58,7 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
             return Reply::from(HttpError::new(StatusCode::GONE, text)).with("x-consul-reason", gap.name());
         }
     };
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(rpc::response_bytes(&response.result));
     let mut object = api::encode::Object::open(&mut out);
     api::encode::u64(object.dynamic("Index"), index);
     api::encode::string(object.dynamic("Epoch"), &format!("{epoch:016x}"));

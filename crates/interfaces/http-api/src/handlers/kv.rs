@@ -160,7 +160,11 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
             api::encode::kv_entries(&mut out, [&**entry]);
         }
         QueryResult::KvList(list) if list.is_empty() => return missing(),
-        QueryResult::KvList(list) => api::encode::kv_entries(&mut out, list.iter().map(Arc::as_ref)),
+        QueryResult::KvList(list) => {
+            // A buffer that grows leaves as much freed memory behind, which the budget for responses does not count.
+            out.reserve(rpc::response_bytes(&response.result));
+            api::encode::kv_entries(&mut out, list.iter().map(Arc::as_ref));
+        }
         QueryResult::KvKeys(keys) if keys.is_empty() && read.empty_is_missing => return missing(),
         QueryResult::KvKeys(keys) => api::encode::strings(&mut out, keys),
         _ => return read.unfit(response),
