@@ -19,8 +19,6 @@ use tokio::{
 use types::{
     RequestError, Str,
     ca::{CaAnswer, CaConfig, CaRequest, CaRoots},
-    command::Command,
-    primary::PrimaryCommand,
     query::{Query, QueryOptions, QueryResult},
 };
 
@@ -162,16 +160,9 @@ async fn reconcile(authority: &CertificateAuthority, primary: CaRoots) -> Result
             authority.store(expect, Stored { roots, ..stored }).await?;
             tracing::info!("replicated the CA roots of the primary datacenter");
         }
-        (Step::Intermediate(why), stored) => {
+        (Step::Intermediate(why), _) => {
             authority.check_format(&provider)?;
-            let signed = authority.signed_by_primary(&primary, &provider).await?;
-            // The local trust domain is the only record of which cluster the primary was.
-            if stored.is_some_and(|stored| stored.config.cluster_id != cluster_id(&primary))
-                && authority.consensus.refusal(types::primary::FORMAT).is_none()
-            {
-                authority.consensus.propose(Command::Primary(PrimaryCommand::Keep)).await?;
-            }
-            authority.store(expect, signed).await?;
+            authority.store(expect, authority.signed_by_primary(&primary, &provider).await?).await?;
             provider.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
             tracing::info!(%why, primary = %config.primary, "certificate authority signed by the primary datacenter");
         }

@@ -24,6 +24,7 @@ use types::{
     DatacenterName, Opaque, RequestError, SecretToken, Str, Tenancy,
     ca::{CSR_RATE_LIMITED, CaAnswer, CaConfig, CaProviderState, CaRequest, CaRoot, SignedLeaf},
     command::{Command, CommandResponse},
+    primary::{self, PrimaryCommand},
 };
 
 /// Length of the random ID that makes a CA certificate's name unique.
@@ -218,6 +219,15 @@ impl CertificateAuthority {
     /// Stores the CA's state atomically, with check-and-set on the index `expect`.
     pub(crate) async fn store(&self, expect: u64, new: Stored) -> Result<(), RequestError> {
         let Stored { config, state, roots } = new;
+        // In a secondary, the local trust domain is the only record of which cluster the primary was.
+        let before = self.hub.load().trust_domain();
+        if !self.config.is_primary()
+            && !before.is_empty()
+            && before != trust_domain(&config.cluster_id)
+            && self.consensus.refusal(primary::FORMAT).is_none()
+        {
+            self.consensus.propose(Command::Primary(PrimaryCommand::Keep)).await?;
+        }
         let command = Command::CaSet { expect_index: expect, config, state, roots };
         let stored = self.consensus.propose(command).await;
         self.check_vault.notify_one();
