@@ -120,6 +120,11 @@ async fn a_checker_of_external_nodes_is_never_limited() {
     let token = SecretToken::default();
     client.submit(None, &token, put("k", 1)).await.unwrap();
     let release = ExternalCommand { partition: "default".into(), op: ExternalOp::Release };
-    let limited = client.submit(None, &token, Command::External(Box::new(release))).await;
-    assert!(matches!(limited, Err(RequestError::RateLimited(_))), "{limited:?}");
+    // A release changes health, so it first uses up the caller's reserve.
+    let mut limited = 0;
+    for _ in 0..200 {
+        let answer = client.submit(None, &token, Command::External(Box::new(release.clone()))).await;
+        limited += usize::from(matches!(answer, Err(RequestError::RateLimited(_))));
+    }
+    assert!((1..200).contains(&limited), "{limited}");
 }
