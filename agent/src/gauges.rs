@@ -1,6 +1,6 @@
 //! Metrics that are polled periodically.
 
-use crate::{base::Base, metering::PoolMeter, server::Server};
+use crate::{base::Base, below_minimum::Reported, metering::PoolMeter, server::Server};
 use catalog::Usage;
 use membership::GossipPools;
 use parking_lot::Mutex;
@@ -70,6 +70,7 @@ struct ServerGauges {
     refused: (Counter, AtomicU64),
     contact: Sample,
     usage: Mutex<(Usage, Option<Instant>)>,
+    below_minimum: Mutex<Reported>,
     /// Each follower's match index at the previous sample, and its counter of replicated entries.
     followers: Mutex<HashMap<ServerId, (u64, Counter)>>,
 }
@@ -115,6 +116,7 @@ impl Gauges {
             refused: (metrics.counter("raft.cluster.refused", &[]), AtomicU64::new(0)),
             contact: metrics.sample("raft.leader.lastContact", &[]),
             usage: Mutex::default(),
+            below_minimum: Mutex::default(),
             followers: Mutex::default(),
         });
         Self {
@@ -263,6 +265,7 @@ impl ServerGauges {
                 .set(new.restricted_entries.len() as f64);
             *usage = (new, Some(Instant::now()));
             self.report_usage(&usage.0);
+            self.below_minimum.lock().update(self.parts.hub.load().below_minimum(None), leads, &self.metrics);
         }
         self.ttl_sessions.set(if leads { usage.0.ttl_sessions as f64 } else { 0.0 });
     }

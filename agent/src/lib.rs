@@ -8,6 +8,7 @@ pub mod allocator;
 mod auto_config;
 mod autopilot;
 mod base;
+mod below_minimum;
 mod certificates;
 mod connections;
 mod consensus;

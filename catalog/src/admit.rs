@@ -22,9 +22,10 @@ use types::{
     PeerName, Str, Tenancy,
     acl::AclCommand,
     codec,
-    command::{Command, CommandResponse, EntryChange, Writer},
+    command::{CheckStatus, Command, CommandResponse, EntryChange, Register, Writer},
     entry::{ConfigEntry, EntryKey},
     export_resource::ExportOutcome,
+    record::HealthCheck,
     txn::{RowVerb, TxnOp},
     validate::{
         Violation,
@@ -100,6 +101,31 @@ impl Store {
         }
     }
 
+    /// Turns a [`Command::CheckStatus`] into the registration of the stored check with that status.
+    ///
+    /// # Errors
+    /// The check does not exist.
+    pub fn use_stored_check(&self, command: &mut Command) -> Result<(), Str> {
+        let Command::CheckStatus(update) = command else { return Ok(()) };
+        let (CheckStatus { tenancy, node, check_id, status, output }, local) =
+            (&**update, &PeerName::default());
+        let stored = self.node(tenancy, local, node).zip(self.check_on(tenancy, local, node, check_id));
+        let (node, check) = stored.ok_or_else(|| Str::from(format!("Unknown check ID '{check_id}'")))?;
+        *command = Command::Register(Box::new(Register {
+            node: node.name.clone(),
+            address: node.address.clone(),
+            tenancy: node.tenancy.clone(),
+            skip_node_update: true,
+            checks: vec![HealthCheck {
+                status: status.clone(),
+                output: output.clone(),
+                ..HealthCheck::clone(check)
+            }],
+            ..Register::default()
+        }));
+        Ok(())
+    }
+
     /// Checks a new write against the limits.
     ///
     /// # Errors
@@ -138,6 +164,7 @@ impl Store {
             Command::External(command) => self.admit_external(command),
             Command::KvReplica(command) => self.admit_replica(command),
             Command::Primary(command) => Self::admit_primary(command),
+            Command::CheckStatus(_) => Err("the status of a check must be written on its own".into()),
             Command::KvHistory(command) => self.admit_history(command),
             Command::Acl(change) => self.acl.admit_name(change),
             Command::ConfigEntrySet { entry, .. } => self.admit_entry(entry),

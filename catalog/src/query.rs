@@ -4,6 +4,7 @@ pub(crate) mod all_namespaces;
 pub(crate) mod difference;
 pub(crate) mod execute;
 pub(crate) mod gateways;
+mod minimum;
 mod near;
 pub(crate) mod sameness;
 pub(crate) mod services;

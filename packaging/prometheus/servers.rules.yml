@@ -35,6 +35,16 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The primary of {{ $labels.job }} is another cluster than before, so deletions are not replicated. See `praetor operator federation`."
+      - alert: PraetorServiceBelowMinimum
+        expr: max by (job) (consul_state_services_below_minimum) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "A service in {{ $labels.job }} is below its min_health_percent, so lookups return failing instances. The web UI's overview names it."
+      - alert: PraetorRegistrationDenied
+        expr: increase(consul_acl_blocked_check_registration[15m]) > 0 or increase(consul_acl_blocked_service_registration[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "ACLs deny the token of a service on {{ $labels.instance }}, so its registration is missing or out of date."
       - alert: PraetorSlowFollower
         expr: consul_raft_leader_lastContact{quantile="0.9"} > 200
         for: 5m

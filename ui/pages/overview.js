@@ -45,6 +45,15 @@ async function showHold(into, signal) {
   if (hold) replace(into, h('p', null, mark('critical', `Replication: ${hold.LastError}`)));
 }
 
+/** Names the services of which lookups return failing instances. @param {Element} into @param {AbortSignal} signal */
+async function showBelowMinimum(into, signal) {
+  /** @type {{ Service: string, Healthy: number, Counted: number }[]} */
+  const below = await read('internal/ui/below-minimum', {}, signal);
+  replace(into, below.slice(0, 20).map((one) => h('p', null, service(one.Service), ' ',
+    mark('critical', `is below its minimum with ${one.Healthy} of ${one.Counted} instances healthy, so DNS and prepared queries return failing ones.`))),
+  below.length > 20 && h('p.dim', null, `${below.length - 20} more services are below their minimum.`));
+}
+
 /** A tile that shows one statistic of the summary. @param {string} title */
 function tile(title) {
   const body = h('div', null, h('div.figure', null, '…'));
@@ -90,7 +99,7 @@ function nodeStatuses(nodes, failing) {
 /** @param {import('../main.js').Context} context */
 export async function show({ signal }) {
   const tiles = { servers: tile('Servers'), nodes: tile('Nodes'), services: tile('Services'), calls: tile('Mesh connections'), problems: tile('Config problems') };
-  const [checks, raft, note, hold] = [h('div'), h('div'), h('div'), h('div')];
+  const [checks, raft, note, hold, below] = [h('div'), h('div'), h('div'), h('div'), h('div')];
   // Responses to anonymous requests do not indicate ACL filtering, so check the permissions.
   const everything = (await Promise.all([may('node', 'read'), may('service', 'read')])).every(Boolean);
   /** @type {{ failing?: Check[], complete?: boolean, nodes?: { Node: string }[], services?: import('./services.js').Service[] }} */
@@ -109,6 +118,9 @@ export async function show({ signal }) {
   live('internal/ui/failing', {}, (failing, filtered) => {
     renew(checks, broken(failing, everything && !filtered));
     update({ failing, complete: everything && !filtered });
+    // Servers of earlier releases refuse the request, and have no minimums.
+    if (failing.length) showBelowMinimum(below, signal).catch(() => replace(below));
+    else replace(below);
   }, fail(checks, tiles.nodes, tiles.services), signal);
   live('internal/ui/mesh', {}, (mesh, filtered) => {
     showConnections(tiles.calls, mesh.Calls, everything && !filtered);
@@ -125,5 +137,5 @@ export async function show({ signal }) {
   // The section on the servers reports the same errors, such as a missing leader.
   showHold(hold, signal).catch(() => {});
   const summary = h('ul.tiles', { 'aria-label': 'Summary' }, Object.values(tiles).map((one) => one.node));
-  return { title: 'Overview', node: h('div', null, h('h1', null, 'Overview'), summary, note, hold, h('h2', null, 'Servers'), raft, h('h2', null, 'Health checks'), checks) };
+  return { title: 'Overview', node: h('div', null, h('h1', null, 'Overview'), summary, note, hold, below, h('h2', null, 'Servers'), raft, h('h2', null, 'Health checks'), checks) };
 }

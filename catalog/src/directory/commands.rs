@@ -166,6 +166,9 @@ impl Store {
                 .map_or_else(CommandResponse::Refused, CommandResponse::Export),
             Command::External(command) => answer(self.apply_external(ctx, command, changes)),
             Command::KvReplica(command) => self.apply_replica(ctx, command, changes),
+            Command::CheckStatus(_) => {
+                CommandResponse::Refused("a status is logged as a registration".into())
+            }
             Command::Primary(command) => {
                 self.apply_primary(command);
                 CommandResponse::Ok

@@ -65,6 +65,9 @@ impl Store {
                 self.kv.read(tenancy, |t| t.read_keys(prefix, separator))
             }
             Query::External(query) => (QueryResult::External(self.read_external(query)), self.row_index()),
+            Query::BelowMinimum(only) => {
+                (QueryResult::BelowMinimum(self.below_minimum(only.as_ref())), self.row_index())
+            }
             Query::KvReplicas(tenancy) => {
                 let rows = self.replicas.of(tenancy.as_ref()).map(|(_, row)| row.clone());
                 (QueryResult::KvReplicas(rows.collect()), self.row_index())

@@ -286,6 +286,7 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
         | Query::Execute(_)
         | Query::KvHistory(_)
         | Query::KvReplicas(_)
+        | Query::BelowMinimum(_)
         | Query::External(_) => smallvec![],
     }
 }

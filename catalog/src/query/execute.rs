@@ -8,10 +8,11 @@ use crate::{
 use std::sync::Arc;
 use types::{
     NodeName, PeerName, ServiceName, Str, codec,
+    minimum::Share,
     names::fold_id,
     prepared::{Execute, ExecuteTarget, Executed, PreparedQuery, QueryService},
     query::{Query, QueryResult, ServiceLookup},
-    record::{CheckServiceNode, Map, status},
+    record::{CheckServiceNode, Map},
 };
 
 /// An instance on the `near` node is moved to the front if it is within this many results of the top.
@@ -41,16 +42,23 @@ pub(crate) fn execute(store: &Store, request: &Execute) -> Executed {
     if !request.explain {
         for (tried, member) in (0..).zip(members(store, &query.service, &request.target)) {
             out.failovers = tried;
-            out.nodes = instances(store, &query.service, &member, request.connect);
-            if !out.nodes.is_empty() {
+            let rows = instances(store, &query.service, &member, request.connect);
+            let has_healthy = rows.iter().any(|row| query.service.is_healthy(row));
+            if has_healthy || (out.nodes.is_empty() && !rows.is_empty()) {
+                out.nodes = rows;
                 if !out.peer.eq_ignore_ascii_case(member.1.as_str()) {
                     out.peer = Str::new(member.1.as_str());
                 }
+            }
+            if has_healthy {
                 break;
             }
         }
         shuffle(&mut out.nodes, request.seed);
         out.sorted = sort(store, &query.service, request, &mut out.nodes);
+        if out.nodes.iter().any(|row| !query.service.is_healthy(row)) {
+            out.nodes.sort_by_cached_key(|row| !query.service.is_healthy(row));
+        }
         if request.limit > 0 {
             out.nodes.truncate(usize::try_from(request.limit).unwrap_or(usize::MAX));
         }
@@ -117,17 +125,12 @@ fn instances(
         passing_only: false,
     };
     let QueryResult::ServiceHealth(mut rows) = run_query(store, &query, &[]).0 else { return Vec::new() };
-    rows.retain(|row| fits(wanted, row));
+    let share = Share::of(&rows);
+    rows.retain(|row| (wanted.is_healthy(row) || share.keeps(row)) && fits(wanted, row));
     rows
 }
 
 fn fits(wanted: &QueryService, row: &CheckServiceNode) -> bool {
-    let ignored = |id: &str| wanted.ignore_check_ids.iter().flatten().any(|i| i.as_str() == id);
-    let healthy = row.checks.iter().filter(|c| !ignored(&c.check_id)).all(|c| match c.status.as_str() {
-        status::PASSING => true,
-        status::CRITICAL => false,
-        _ => !wanted.only_passing,
-    });
     let tagged = wanted.tags.iter().flatten().all(|tag| {
         let (tag, present) = match tag.strip_prefix('!') {
             Some(tag) => (tag, false),
@@ -139,10 +142,7 @@ fn fits(wanted: &QueryService, row: &CheckServiceNode) -> bool {
     let has_all = |meta: &Option<Map>, wanted: &Option<Map>| {
         wanted.iter().flatten().all(|(k, v)| meta.as_ref().and_then(|m| m.get(k)) == Some(v))
     };
-    healthy
-        && tagged
-        && has_all(&row.node.meta, &wanted.node_meta)
-        && has_all(&row.service.meta, &wanted.service_meta)
+    tagged && has_all(&row.node.meta, &wanted.node_meta) && has_all(&row.service.meta, &wanted.service_meta)
 }
 
 /// Shuffles deterministically by `seed`. A seed of 0 keeps the order.

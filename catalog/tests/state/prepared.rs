@@ -113,6 +113,30 @@ fn a_query_ends_with_its_session() {
 }
 
 #[test]
+fn below_a_minimum_failing_instances_follow_the_healthy_ones() {
+    let mut w = World::default();
+    let set_check = |w: &mut World, n: u32, id: &str, of: &str, status: &str| {
+        let web = types::record::NodeService { min_health_percent: 50, ..service("web") };
+        w.ok(checked(with(node(&format!("n{n}"), n), web), check(id, of, status)));
+    };
+    let found = |w: &World| {
+        let rendered = ExecuteTarget::Rendered(types::codec::encode(&query("id", "q", "web")).unwrap());
+        let QueryResult::BelowMinimum(below) = w.read(&Query::BelowMinimum(None)).0 else {
+            panic!("services")
+        };
+        let shares = below.iter().map(|row| (row.share.healthy, row.share.counted));
+        (nodes(&run(w, Execute::new(rendered))), shares.collect::<Vec<_>>())
+    };
+    set_check(&mut w, 1, "disk", "", "critical");
+    assert_eq!(found(&w), ("n1".into(), vec![(0, 1)]));
+    set_check(&mut w, 2, "c", "web", "passing");
+    set_check(&mut w, 3, "serfHealth", "", "critical");
+    assert_eq!(found(&w), ("n2".into(), vec![]));
+    set_check(&mut w, 4, "c", "web", "critical");
+    assert_eq!(found(&w), ("n2 n1 n4".into(), vec![(1, 3)]));
+}
+
+#[test]
 fn filters_order_and_limit() {
     let mut w = World::default();
     for (i, (name, state)) in

@@ -31,6 +31,7 @@ mod golden_cli;
 mod golden_config;
 mod golden_dns;
 mod golden_http;
+mod health;
 mod host;
 mod http2;
 mod identity;

@@ -12,7 +12,7 @@ use types::{
 };
 
 /// Queries that never block, and so have no topics.
-const NON_BLOCKING: [&str; 5] = ["Txn", "Execute", "KvHistory", "KvReplicas", "External"];
+const NON_BLOCKING: [&str; 6] = ["Txn", "Execute", "KvHistory", "KvReplicas", "External", "BelowMinimum"];
 
 /// Every query over the names that the generated commands use.
 pub fn queries() -> Vec<Query> {

@@ -429,6 +429,23 @@ pub enum Command {
     KvReplica(Box<ReplicaCommand>),
     /// Changes which cluster may delete replicated data.
     Primary(PrimaryCommand),
+    /// Updates a registered check with the rights of its node. The leader logs it as a [`Self::Register`].
+    CheckStatus(Box<CheckStatus>),
+}
+
+/// The result of a service's check, from an agent that can no longer write that service.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CheckStatus {
+    /// The check's partition and namespace.
+    pub tenancy: Tenancy,
+    /// Its node.
+    pub node: NodeName,
+    /// Its ID.
+    pub check_id: CheckId,
+    /// Its status.
+    pub status: Str,
+    /// Its output.
+    pub output: Str,
 }
 
 /// The difference between the partitions and namespaces of the primary datacenter and the local ones.
@@ -559,6 +576,7 @@ impl Command {
                 ExternalOp::Report { .. } | ExternalOp::Release => local(external::FORMAT),
                 ExternalOp::Expire { .. } | ExternalOp::FailUnchecked => own(external::FORMAT),
             },
+            Self::CheckStatus(_) => local(6),
             Self::Primary(PrimaryCommand::Keep) => own(primary::FORMAT),
             Self::Primary(PrimaryCommand::Accept(_)) => local(primary::FORMAT),
             Self::EnableGatewayVips | Self::ReplicateTenancies(_) => own(3),

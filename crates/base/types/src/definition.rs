@@ -34,6 +34,8 @@ pub struct ServiceDefinition {
     pub weights: Option<Weights>,
     /// See [`crate::record::NodeService::enable_tag_override`].
     pub enable_tag_override: bool,
+    /// See [`crate::record::NodeService::min_health_percent`].
+    pub min_health_percent: i64,
     /// Token of a definition file, used to sync it.
     pub token: SecretToken,
     /// Checks: the singular one first, then the list.

@@ -3,7 +3,7 @@
 use crate::{
     codec::extensible,
     names::{SecretToken, Str, Tenancy},
-    record::{CheckServiceNode, Map, RaftIndex},
+    record::{CheckServiceNode, Map, RaftIndex, status},
     validate,
 };
 use serde::{Deserialize, Serialize};
@@ -147,6 +147,16 @@ impl QueryService {
     /// Sets [`Self::location`].
     pub fn set_location(&mut self, location: Location) {
         Location { partition: self.partition, namespace: self.namespace, peer: self.peer } = location;
+    }
+
+    /// Whether an instance is healthy by this query's rules.
+    pub fn is_healthy(&self, row: &CheckServiceNode) -> bool {
+        let ignored = |id: &str| self.ignore_check_ids.iter().flatten().any(|i| i.as_str() == id);
+        row.checks.iter().filter(|c| !ignored(&c.check_id)).all(|c| match c.status.as_str() {
+            status::PASSING => true,
+            status::CRITICAL => false,
+            _ => !self.only_passing,
+        })
     }
 
     /// Partition and namespace of the instances.
@@ -359,11 +369,12 @@ pub struct Executed {
 }
 
 impl Executed {
-    /// Whether to fail over: the query ran without error, found no instances and has a failover policy.
+    /// Whether to fail over: the query ran without error, found no healthy instance and has a failover policy.
     pub fn wants_failover(&self) -> bool {
         self.error.is_empty()
-            && self.nodes.is_empty()
-            && self.query.as_ref().is_some_and(|q| !q.service.failover.is_empty())
+            && self.query.as_ref().is_some_and(|q| {
+                !q.service.failover.is_empty() && !self.nodes.iter().any(|row| q.service.is_healthy(row))
+            })
     }
 }
 

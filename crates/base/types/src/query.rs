@@ -11,6 +11,7 @@ use crate::{
     external::{ExternalQuery, ExternalRows},
     kv_history::{HistoryQuery, HistoryRows},
     kv_replica::ReplicaPrefix,
+    minimum::BelowMinimum,
     names::{DatacenterName, NodeName, PeerName, SecretToken, ServiceName, Str, Tenancy},
     peering::{PeeringQuery, PeeringRows},
     prepared::{Execute, Executed, PreparedQuery},
@@ -380,6 +381,9 @@ pub enum Query {
         /// Owner.
         tenancy: Tenancy,
     },
+    /// One service, or with `None` all, if they are below their minimum of healthy instances. Never blocks. Needs format 6, and has no
+    /// fallback.
+    BelowMinimum(Option<(Tenancy, ServiceName)>),
 }
 
 /// A service lookup in a sameness group.
@@ -660,6 +664,7 @@ pub enum QueryResult {
     KvHistory(HistoryRows),
     External(ExternalRows),
     KvReplicas(Vec<ReplicaPrefix>),
+    BelowMinimum(Vec<BelowMinimum>),
 }
 
 /// A check that does not pass.

@@ -19,7 +19,9 @@ pub use check::{check, registration_status, update_status};
 pub use metadata::{METADATA_KEY_LEN_MAX, METADATA_PAIRS_MAX, METADATA_VALUE_LEN_MAX, metadata};
 pub use owner::owner_name;
 pub use ports::{PORT_NAME_LEN_MAX, PORTS_MAX, ports};
-pub use service::{definition, locality, mesh_gateway_mode, node_service, proxy_mode, weights};
+pub use service::{
+    definition, locality, mesh_gateway_mode, min_health_percent, node_service, proxy_mode, weights,
+};
 pub use upstream::{socket_mode, upstreams};
 
 use crate::names::Str;
@@ -41,6 +43,8 @@ pub enum Violation {
     WeightWarning,
     #[error("DNS Weight must be between 0 and 65535")]
     WeightRange,
+    #[error("MinHealthPercent must be between 0 and 100, not {0}")]
+    MinHealthPercent(i64),
     #[error("Node metadata cannot contain more than {METADATA_PAIRS_MAX} key/value pairs")]
     MetadataPairs,
     #[error("Couldn't load metadata pair ('{key}', '{value}'): {reason}")]

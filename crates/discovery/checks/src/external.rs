@@ -3,7 +3,7 @@
 //! Every second the agent fetches its assignment from the servers, and reports the results that differ from the catalog. Reports double as
 //! heartbeats, so an agent that cannot read or write loses its assignment.
 
-use crate::{CHECK_OUTPUT_MAX_SIZE_DEFAULT, Ports, probe::probe_confined};
+use crate::{CHECK_OUTPUT_MAX_SIZE_DEFAULT, Ports, probe::probe_confined, reap::below_minimum};
 use local::{
     ProbeKind,
     external::{ExternalCheck, FlapThresholds, Observation, probe_of},
@@ -13,7 +13,11 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use runtime::Shutdown;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use telemetry::{Counter, Gauge, Metrics};
 use tokio::{
     sync::Semaphore,
@@ -148,6 +152,7 @@ impl Checker {
         if let Some(rows) = checks {
             self.assign(&rows);
         }
+        self.postpone_below_minimum().await;
         let now = self.probes.started.elapsed();
         let results: Vec<_> =
             self.running.values().filter_map(|running| running.check.lock().pending(now)).collect();
@@ -158,6 +163,24 @@ impl Checker {
             self.report(&[]).await?;
         }
         Ok(())
+    }
+
+    /// Restarts the deregistration timers of the services that are below their minimum of healthy instances, or may be.
+    async fn postpone_below_minimum(&self) {
+        let checks = || self.running.values().map(|running| running.check.lock());
+        if !checks().any(|check| check.threatened_service().is_some()) {
+            return;
+        }
+        let below = match below_minimum(&*self.ports.query, None, (self.settings.token)()).await {
+            // Servers that do not know the query store no minimum either.
+            Err(RequestError::Malformed(_)) => return,
+            Err(_) => None,
+            Ok(rows) => Some(BTreeSet::from_iter(rows.into_iter().map(|row| (row.tenancy, row.service.0)))),
+        };
+        let may_be_below = |service| below.as_ref().is_none_or(|below| below.contains(&service));
+        checks()
+            .filter(|check| check.threatened_service().is_some_and(may_be_below))
+            .for_each(|mut check| check.suspend_deregistration());
     }
 
     async fn report(&mut self, results: &[CheckResult]) -> Result<(), RequestError> {

@@ -13,6 +13,7 @@ mod files;
 mod inner;
 mod persistence;
 mod probe;
+mod reap;
 mod runner;
 mod state;
 mod store;

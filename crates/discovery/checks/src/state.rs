@@ -37,6 +37,7 @@ impl LocalState {
         let inner = Arc::new(Inner::new(config, ports, store));
         files::start(&inner, files).await?;
         tasks.spawn_critical("anti-entropy", sync::run(Arc::clone(&inner)));
+        tasks.spawn_cancellable("removal of critical services", crate::reap::run(Arc::clone(&inner)));
         let saved = Arc::clone(&inner);
         tasks.spawn("saving of registrations", async move {
             if let Some(persistence) = &saved.persistence {

@@ -24,14 +24,12 @@ use types::{
 /// Maximum writes per Raft log entry.
 const BATCH_MAX: usize = 64;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
-/// Maximum backoff while another node holds this node's name. It is short, so that the name is claimed soon after that node dies.
-const REFUSED_RETRY_MAX: Duration = Duration::from_secs(5);
+/// Maximum backoff while a failing check is unsent, or another node holds this node's name, which must be claimed soon after that dies.
+const URGENT_RETRY_MAX: Duration = Duration::from_secs(5);
 /// Recheck interval while another live agent is registered with this node ID.
 const DUPLICATE_ID_RETRY: Duration = Duration::from_secs(2);
 /// How long a registration waits for its sync before responding.
 const SYNC_WAIT: Duration = Duration::from_secs(2);
-/// Interval between scans for services that have been critical for too long.
-const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum jitter for an externally triggered full sync.
 const FULL_SOON_SPREAD: Duration = Duration::from_secs(2);
 /// The same for each agent of a large datacenter, because all of them sync after a restore.
@@ -99,7 +97,6 @@ struct Loop {
     full_at: Instant,
     retry_at: Option<Instant>,
     backoff: Backoff,
-    reap_at: Instant,
     /// The name of another live agent that is registered in the catalog with this agent's node ID.
     twin: Option<NodeName>,
     /// The time until which a delayed write may still reach the catalog. `None` before the first full sync.
@@ -145,15 +142,8 @@ fn with_node_update(command: &Command) -> Command {
 /// Runs the anti-entropy loop, which syncs local services and checks to the catalog, until shutdown.
 pub(crate) async fn run(inner: Arc<Inner>) {
     let now = Instant::now();
-    let mut this = Loop {
-        inner,
-        full_at: now,
-        retry_at: None,
-        backoff: BACKOFF,
-        reap_at: now + REAP_INTERVAL,
-        twin: None,
-        late_writes_until: None,
-    };
+    let mut this =
+        Loop { inner, full_at: now, retry_at: None, backoff: BACKOFF, twin: None, late_writes_until: None };
     let shutdown = this.inner.ports.tasks.shutdown().clone();
     loop {
         let due = this.next_due();
@@ -172,19 +162,11 @@ pub(crate) async fn run(inner: Arc<Inner>) {
 impl Loop {
     fn next_due(&self) -> Instant {
         let deferred = self.inner.registry.lock().next_deferred_ms().map(|ms| self.inner.at_ms(ms));
-        [Some(self.full_at), self.retry_at, deferred, Some(self.reap_at)]
-            .into_iter()
-            .flatten()
-            .min()
-            .unwrap_or(self.full_at)
+        [Some(self.full_at), self.retry_at, deferred].into_iter().flatten().min().unwrap_or(self.full_at)
     }
 
     async fn round(&mut self) {
         let now = Instant::now();
-        if now >= self.reap_at {
-            self.reap_at = now + REAP_INTERVAL;
-            self.reap();
-        }
         let inner = Arc::clone(&self.inner);
         let now_ms = inner.now_ms();
         inner.registry.lock().release_deferred(now_ms);
@@ -242,10 +224,9 @@ impl Loop {
                 if error == RequestError::Unknown {
                     self.late_writes_until = Some(Instant::now() + LATE_WRITE_WINDOW);
                 }
-                let longest = match &error {
-                    RequestError::Refused(_) => REFUSED_RETRY_MAX,
-                    _ => BACKOFF.max,
-                };
+                let is_urgent = matches!(error, RequestError::Refused(_))
+                    || self.inner.registry.lock().has_unsent_failure();
+                let longest = if is_urgent { URGENT_RETRY_MAX } else { BACKOFF.max };
                 let wait = self.backoff.advance().min(longest).mul_f64(0.5 + self.inner.jitter());
                 if error.is_transient() {
                     tracing::debug!(%error, ?wait, "the catalog cannot be reached, trying again");
@@ -412,7 +393,23 @@ impl Loop {
                 Err(e) => return Err(e),
             }
         }
+        self.write_statuses(op).await?;
         self.forbidden(op, &error);
+        Ok(())
+    }
+
+    /// Keeps health true when a service's token has expired or was deleted.
+    async fn write_statuses(&self, op: &Operation) -> Result<(), RequestError> {
+        let updates = self.inner.registry.lock().statuses_without_token(op);
+        for update in updates {
+            match self.inner.ports.submit.submit(None, &self.inner.agent_token(), update).await {
+                // The agent token is denied too, or the servers run an earlier release.
+                Err(RequestError::PermissionDenied(_) | RequestError::Malformed(_)) => break,
+                // A refusal means that the check was never registered.
+                Ok(_) | Err(RequestError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(())
     }
 
@@ -465,17 +462,5 @@ impl Loop {
         }
         written.iter().for_each(|op| report(op.command()));
         Ok(refused)
-    }
-
-    fn reap(&self) {
-        let now = self.inner.now_ms();
-        let overdue = self.inner.registry.lock().overdue_services(now);
-        for key in overdue {
-            tracing::info!(service = %key.id, "Check has been critical for too long, deregistering service");
-            let Ok(change) = self.inner.register(|r, _| r.deregister_service(&key)) else { continue };
-            if let Some(persistence) = &self.inner.persistence {
-                persistence.changed(&change);
-            }
-        }
     }
 }

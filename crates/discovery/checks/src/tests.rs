@@ -25,6 +25,7 @@ pub(crate) struct Catalog {
     pub(crate) checks: BTreeMap<String, Arc<HealthCheck>>,
     pub(crate) down: bool,
     pub(crate) refuses_services: bool,
+    pub(crate) is_below_minimum: bool,
     pub(crate) forbidden_token: Option<SecretToken>,
     pub(crate) writes: Vec<Command>,
     index: u64,
@@ -100,7 +101,7 @@ impl rpc::Writer for Servers {
 impl rpc::Reader for Servers {
     fn query(
         &self,
-        _query: Query,
+        query: Query,
         options: QueryOptions,
     ) -> BoxFuture<'_, Result<QueryResponse, RequestError>> {
         let c = self.0.lock();
@@ -110,11 +111,16 @@ impl rpc::Reader for Servers {
         if options.min_index > 0 && options.min_index >= c.index {
             return Box::pin(std::future::pending());
         }
-        let result = QueryResult::NodeState(NodeState {
-            node: c.node.clone(),
-            services: c.services.values().cloned().collect(),
-            checks: c.checks.values().cloned().collect(),
-        });
+        let result = if let Query::BelowMinimum(Some((tenancy, service))) = query {
+            let row = types::minimum::BelowMinimum { tenancy, service, share: Default::default() };
+            QueryResult::BelowMinimum(Vec::from_iter(c.is_below_minimum.then_some(row)))
+        } else {
+            QueryResult::NodeState(NodeState {
+                node: c.node.clone(),
+                services: c.services.values().cloned().collect(),
+                checks: c.checks.values().cloned().collect(),
+            })
+        };
         let meta = QueryMeta { index: c.index.max(1), ..QueryMeta::default() };
         Box::pin(std::future::ready(Ok(QueryResponse { meta, result })))
     }

@@ -222,8 +222,8 @@ impl Hot {
             self.shared.agent_cache.keep(&lookup, response, self.shared.seed());
         }
         let view = View::new(&lookup, result.map(|r| r.result), &self.shared.zone, &self.config);
-        match matches!(view, View::NotFound).then(|| lookup.failover(&self.config)).flatten() {
-            Some(failover) => self.look_up(failover),
+        match lookup.next(&view, &self.config) {
+            Some(next) => self.look_up(next),
             None => {
                 let version = version.filter(|_| lookup.is_conclusive());
                 Some((lookup, version, view))

@@ -115,8 +115,8 @@ async fn look_up(shared: &Shared, lookup: &Lookup, config: &DnsConfig, client: C
     let mut lookup = Cow::Borrowed(lookup);
     loop {
         let view = look_up_once(shared, &lookup, config, client).await;
-        match matches!(view, View::NotFound).then(|| lookup.failover(config)).flatten() {
-            Some(failover) => lookup = Cow::Owned(failover),
+        match lookup.next(&view, config) {
+            Some(next) => lookup = Cow::Owned(next),
             None => return view,
         }
     }

@@ -5,6 +5,7 @@ use crate::{
     name::{Labels, Name},
     request::{Edns, Request, rtype},
     reverse,
+    view::View,
 };
 use smallvec::SmallVec;
 use std::net::IpAddr;
@@ -46,14 +47,43 @@ pub struct Lookup {
     /// Where and how fresh.
     pub options: QueryOptions,
     /// The name does not say where to look, so the partition's default sameness group applies.
-    fails_over: bool,
+    pub(crate) fails_over: bool,
     /// Names below this one may exist even if it is not found.
     is_non_terminal: bool,
+    /// The tag that instances must have, if the query reads those without it too.
+    pub(crate) only_tag: Option<Str>,
 }
 
 impl Lookup {
+    /// What to look up next, if `view` is not the last word.
+    pub fn next(&self, view: &View, config: &DnsConfig) -> Option<Self> {
+        match view {
+            View::NotFound => self.failover(config),
+            View::Undecided(tenancy) => self.whole_service(tenancy),
+            _ => None,
+        }
+    }
+
+    /// Whether the query leaves out the instances that lack a tag.
+    pub(crate) fn reads_by_tag(&self) -> bool {
+        match &self.query {
+            Query::ServiceHealth { tags, .. } => !tags.is_empty(),
+            Query::GroupHealth(group) => !group.tags.is_empty(),
+            _ => false,
+        }
+    }
+
+    fn whole_service(&self, owner: &Tenancy) -> Option<Self> {
+        let mut query = match &self.query {
+            Query::GroupHealth(group) => group.at(owner.clone(), PeerName::default()),
+            other => other.clone(),
+        };
+        let Query::ServiceHealth { tags, .. } = &mut query else { return None };
+        Some(Self { only_tag: tags.pop(), query, fails_over: false, ..self.clone() })
+    }
+
     /// What to look up when this finds no healthy instance.
-    pub fn failover(&self, config: &DnsConfig) -> Option<Self> {
+    pub(crate) fn failover(&self, config: &DnsConfig) -> Option<Self> {
         if let (LookupKind::VirtualPort(_), Query::ServiceHealth { tenancy, peer, service, .. }) =
             (&self.kind, &self.query)
         {
@@ -87,7 +117,8 @@ impl Lookup {
             Query::GroupHealth(group) => group.tags.pop(),
             _ => None,
         };
-        Some(Self { kind: LookupKind::TagSuffix(tag?), query, ..self.clone() })
+        let kind = LookupKind::TagSuffix(tag.or_else(|| self.only_tag.clone())?);
+        Some(Self { kind, query, only_tag: None, ..self.clone() })
     }
 
     /// Whether the response depends only on this lookup's rows, and not on those of the lookups before it.
@@ -510,5 +541,12 @@ fn lookup(kind: LookupKind, query: Query, datacenter: Option<&Str>, zone: &Zone,
         token: config.token.clone(),
         ..QueryOptions::default()
     };
-    Plan::Lookup(Box::new(Lookup { kind, query, options, fails_over: false, is_non_terminal: false }))
+    Plan::Lookup(Box::new(Lookup {
+        kind,
+        query,
+        options,
+        fails_over: false,
+        is_non_terminal: false,
+        only_tag: None,
+    }))
 }

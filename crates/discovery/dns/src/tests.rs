@@ -391,7 +391,7 @@ fn resolved(name: &str, qtype: u16) -> Result<View, Plan> {
             _ => Ok(QueryResult::Executed(Default::default())),
         };
         let view = View::new(&lookup, result, &zone(), &config());
-        match lookup.failover(&config()).filter(|_| matches!(view, View::NotFound)) {
+        match lookup.next(&view, &config()) {
             Some(next) => lookup = next,
             None => return Ok(view),
         }
@@ -453,5 +453,45 @@ fn a_non_terminal_has_the_soa_of_its_own_domain() {
         let (message, _) = ask(name, A, None, false, QueryResult::Kv(None));
         assert_eq!((u16::from(message.metadata.response_code), message.answers.len()), (0, 0), "{name}");
         assert_eq!(message.authorities[0].name.to_string().to_lowercase(), zone);
+    }
+}
+
+/// The ports that a lookup returns. Instance `n` has port `n`, the tag `t{n}`, the minimum 50 and the n-th status.
+fn ports_with_minimum(name: &str, statuses: &[&str]) -> Vec<u16> {
+    let Plan::Lookup(mut lookup) = planned(name, A) else { panic!("no lookup") };
+    let instance = |(status, port): (&&str, i64)| {
+        let mut row = row(&format!("n{port}"), "10.0.0.1", "", port, status);
+        let service = Arc::make_mut(&mut row.service);
+        (service.min_health_percent, service.tags) = (50, Some(vec![format!("T{port}").into()]));
+        row
+    };
+    loop {
+        let tags = match &lookup.query {
+            Query::ServiceHealth { tags, .. } => tags,
+            Query::GroupHealth(group) => &group.tags,
+            other => panic!("{other:?}"),
+        };
+        let mut rows: Vec<_> = statuses.iter().zip(0..).map(instance).collect();
+        rows.retain(|row| tags.iter().all(|tag| *tag == format!("t{}", row.service.port).as_str()));
+        let view = View::new(&lookup, Ok(QueryResult::ServiceHealth(rows)), &zone(), &config());
+        match (lookup.next(&view, &config()), view) {
+            (Some(next), _) => *lookup = next,
+            (None, View::Service(found)) => return found.instances.iter().map(|i| i.port).collect(),
+            (None, View::NotFound) => return Vec::new(),
+            (None, other) => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn the_whole_service_decides_whether_a_minimum_acts() {
+    for suffix in ["service.consul", "service.dc2.consul"] {
+        let ports = |name: &str, statuses| ports_with_minimum(&format!("{name}.{suffix}"), statuses);
+        assert_eq!(ports("web", &["passing", "critical"]), [0]);
+        assert_eq!(ports("t1.web", &["passing", "critical"]), [0_u16; 0]);
+        assert_eq!(ports("web", &["passing", "critical", "critical"]), [0, 1, 2]);
+        assert_eq!(ports("t1.web", &["passing", "critical", "critical"]), [1]);
+        assert_eq!(ports("web", &["critical"]), [0]);
+        assert_eq!(ports("t7.web", &["critical"]), [0_u16; 0]);
     }
 }

@@ -15,7 +15,9 @@ use std::{
     sync::Arc,
 };
 use types::{
-    Denial, RequestError, Str,
+    Denial, RequestError, Str, Tenancy,
+    minimum::{self, Share},
+    names::fold,
     query::QueryResult,
     record::{CheckServiceNode, Node, status},
     service_ports,
@@ -30,9 +32,11 @@ pub enum View {
     NonTerminal,
     /// It could not be asked: `SERVFAIL`.
     Failed,
+    /// An instance with the tag may be returned despite its checks, depending on the whole service in this tenancy.
+    Undecided(Tenancy),
     /// A node.
     Node(Box<NodeView>),
-    /// At least one healthy instance.
+    /// At least one instance that is healthy, or that a minimum keeps.
     Service(ServiceView),
     /// Virtual IP, if the service has one.
     Virtual(Option<Ipv4Addr>),
@@ -167,10 +171,10 @@ impl View {
                 Self::Node(Box::new(NodeView { choice, txt: node_txt(&node) }))
             }
             (LookupKind::Service(name), QueryResult::ServiceHealth(rows)) => {
-                Self::service(name, None, &rows, zone, config)
+                Self::service(lookup, name, None, &rows, zone, config)
             }
             (LookupKind::ServicePort { service, port }, QueryResult::ServiceHealth(rows)) => {
-                Self::service(service, Some(port), &rows, zone, config)
+                Self::service(lookup, service, Some(port), &rows, zone, config)
             }
             (LookupKind::Prepared, QueryResult::Executed(found)) => match &found.query {
                 _ if !found.error.is_empty() => Self::Failed,
@@ -196,7 +200,7 @@ impl View {
                 let suffix = format!(".{tag}");
                 let healthy = rows.iter().filter(|row| weight(row, config.only_passing).is_some());
                 let mut tags = healthy.flat_map(|row| row.service.tags.iter().flatten());
-                Self::non_terminal_if(tags.any(|tag| types::names::fold(tag).ends_with(&suffix)))
+                Self::non_terminal_if(tags.any(|tag| fold(tag).ends_with(&suffix)))
             }
             (LookupKind::Servers, QueryResult::ServiceHealth(rows)) => {
                 let rows = rows.iter().filter(|row| weight(row, config.only_passing).is_some());
@@ -235,27 +239,46 @@ impl View {
         }
     }
 
-    /// The healthy instances of a service; with `port_name`, only those that have that port.
+    /// The instances of a service that are healthy, or that a minimum keeps; with `port_name`, only those that have that port.
     fn service(
+        lookup: &Lookup,
         name: &str,
         port_name: Option<&str>,
         rows: &[CheckServiceNode],
         zone: &Zone,
         config: &DnsConfig,
     ) -> Self {
-        let selected = rows.iter().filter_map(|row| {
+        let has_tag = |row: &&CheckServiceNode| {
+            let mut tags = row.service.tags.iter().flatten();
+            lookup.only_tag.as_ref().is_none_or(|wanted| tags.any(|tag| fold(tag) == fold(wanted)))
+        };
+        let (mut returned, mut failing) = (Vec::new(), Vec::new());
+        for row in rows.iter().filter(has_tag) {
             let wan = foreign(zone, &row.node);
             let port = match port_name {
-                Some(port_name) => address::named_port(&row.service, port_name, wan)?,
-                None => address::port(&row.service, wan),
+                Some(port_name) => address::named_port(&row.service, port_name, wan),
+                None => Some(address::port(&row.service, wan)),
             };
-            Some((row, weight(row, config.only_passing)?, port))
-        });
-        let rows: Vec<_> = selected.collect();
-        if rows.is_empty() {
+            match (weight(row, config.only_passing), port) {
+                (Some(weight), Some(port)) => returned.push((row, weight, port)),
+                (None, Some(port)) if minimum::applies_to(row) => {
+                    failing.push((row, weight_of_any(row), port));
+                }
+                _ => {}
+            }
+        }
+        // A healthy member of the sameness group comes first. If there is none, the group's lookup returns these rows again.
+        if let Some((row, ..)) = failing.first().filter(|_| !(returned.is_empty() && lookup.fails_over)) {
+            if lookup.reads_by_tag() {
+                return Self::Undecided(row.service.tenancy.clone());
+            }
+            let share = Share::of(rows);
+            returned.extend(failing.into_iter().filter(|(row, ..)| share.keeps(row)));
+        }
+        if returned.is_empty() {
             return Self::NotFound;
         }
-        Self::Service(ServiceView::new(&rows, zone, config.service_ttl.seconds(name)))
+        Self::Service(ServiceView::new(&returned, zone, config.service_ttl.seconds(name)))
     }
 
     /// A rough size, for the bound of caches.

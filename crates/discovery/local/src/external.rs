@@ -3,7 +3,7 @@
 use crate::ProbeKind;
 use std::{sync::Arc, time::Duration};
 use types::{
-    Str,
+    Str, Tenancy,
     definition::CheckDefinition,
     external::CheckResult,
     record::{
@@ -123,6 +123,15 @@ impl ExternalCheck {
         self.deregisters = !limit.is_zero()
             && !self.stored.service_id.is_empty()
             && self.critical_since.is_some_and(|since| now.saturating_sub(since) >= limit);
+    }
+
+    /// The tenancy and folded name of the service whose instance this check will deregister, unless it recovers.
+    pub fn threatened_service(&self) -> Option<(Tenancy, Str)> {
+        let HealthCheck { definition, service_id, service_name, tenancy, .. } = &*self.stored;
+        let has_limit =
+            definition.as_ref().is_some_and(|probe| !probe.deregister_critical_service_after.is_zero());
+        (has_limit && self.critical_since.is_some() && !service_id.is_empty())
+            .then(|| (tenancy.clone(), service_name.folded()))
     }
 
     /// Resets the `DeregisterCriticalServiceAfter` timer. Call it when the servers are unreachable, because the check may be failing only

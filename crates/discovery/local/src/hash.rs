@@ -39,28 +39,32 @@ fn service(s: &NodeService) -> u64 {
     } else {
         nothing()
     };
-    structure(
-        "AgentService",
-        &[
-            ("Kind", text(s.kind.as_str())),
-            ("ID", text(&s.id)),
-            ("Service", text(&s.service)),
-            ("Tags", list(s.tags.iter().flatten().map(|t| text(t)))),
-            ("Meta", map(s.meta.iter().flatten().map(|(k, v)| (text(k), text(v))))),
-            ("Port", number(s.port)),
-            ("Address", text(&s.address)),
-            ("SocketPath", text(&s.socket_path)),
-            ("TaggedAddresses", map(addresses)),
-            ("Weights", weights),
-            ("EnableTagOverride", flag(s.enable_tag_override)),
-            ("CreateIndex", number(0)),
-            ("ModifyIndex", number(0)),
-            ("ContentHash", text("")),
-            ("Proxy", if shows_proxy { proxy(s) } else { nothing() }),
-            ("Connect", connect),
-            ("PeerName", text(s.peer.as_str())),
-        ],
-    )
+    // Consul lacks this field, so its default must leave the hash as it is.
+    let minimum =
+        (s.min_health_percent != 0).then(|| (text("MinHealthPercent"), number(s.min_health_percent)));
+    map(minimum.into_iter())
+        ^ structure(
+            "AgentService",
+            &[
+                ("Kind", text(s.kind.as_str())),
+                ("ID", text(&s.id)),
+                ("Service", text(&s.service)),
+                ("Tags", list(s.tags.iter().flatten().map(|t| text(t)))),
+                ("Meta", map(s.meta.iter().flatten().map(|(k, v)| (text(k), text(v))))),
+                ("Port", number(s.port)),
+                ("Address", text(&s.address)),
+                ("SocketPath", text(&s.socket_path)),
+                ("TaggedAddresses", map(addresses)),
+                ("Weights", weights),
+                ("EnableTagOverride", flag(s.enable_tag_override)),
+                ("CreateIndex", number(0)),
+                ("ModifyIndex", number(0)),
+                ("ContentHash", text("")),
+                ("Proxy", if shows_proxy { proxy(s) } else { nothing() }),
+                ("Connect", connect),
+                ("PeerName", text(s.peer.as_str())),
+            ],
+        )
 }
 
 /// An absent value: the library hashes it as the number 0.

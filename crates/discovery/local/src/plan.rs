@@ -4,13 +4,19 @@ use crate::{
     Key, Registry,
     registry::{CheckEntry, NodeIdentity},
 };
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use types::{
     SecretToken, ServiceId,
-    command::{Command, Deregister, Register},
+    command::{CheckStatus, Command, Deregister, Register},
     query::NodeState,
-    record::{Map, status::PASSING},
+    record::{HealthCheck, Map, status::PASSING},
 };
+
+/// Precedes the output of a check whose service the agent can no longer write.
+const TOKEN_DENIED: &str = "This registration may be out of date, because ACLs deny its token. Register it again with a valid one.\n";
 
 /// What an operation brings in line, with the version of each row that it carries.
 #[derive(Clone, PartialEq, Debug)]
@@ -78,6 +84,12 @@ impl Registry {
             && self.checks.values().all(|c| c.sync.in_sync)
     }
 
+    /// Whether the catalog may list an instance that has failed or is gone.
+    pub fn has_unsent_failure(&self) -> bool {
+        let mut pending = self.index.pending_checks.iter().filter_map(|key| self.checks.get(key));
+        !self.gone_services.is_empty() || pending.any(|check| check.row.status != PASSING)
+    }
+
     /// The writes for every row that is not known to be in line, in order. Each is idempotent.
     pub fn plan(&self) -> Vec<Operation> {
         let mut out = Vec::new();
@@ -99,7 +111,7 @@ impl Registry {
             let checks = removed_with.remove(key).unwrap_or_default();
             out.push(self.removal(Covers::GoneService(key.clone(), checks), key, token, true));
         }
-        let mut covered = std::collections::BTreeSet::new();
+        let mut covered = BTreeSet::new();
         let pending_checks =
             || self.index.pending_checks.iter().filter_map(|key| self.checks.get_key_value(key));
         // Bad news must not wait for a registration, which the servers may refuse.
@@ -142,6 +154,25 @@ impl Registry {
                 .map(|(key, c)| self.check_update(key, c)),
         );
         out
+    }
+
+    /// What the agent's own token can still write if the token of `op` is denied: the status of the checks that it concerns, with a note.
+    pub fn statuses_without_token(&self, op: &Operation) -> Vec<Command> {
+        let Covers::Service { service, checks } = &op.covers else { return Vec::new() };
+        let of_service = service.iter().flat_map(|(service, _)| self.checks_of(service));
+        let keys = BTreeSet::from_iter(checks.iter().map(|(key, _)| key.clone()).chain(of_service));
+        let rows = keys.iter().filter_map(|key| self.checks.get(key)).map(|check| &check.row);
+        let update = |row: &Arc<HealthCheck>| CheckStatus {
+            tenancy: row.tenancy.clone(),
+            node: self.settings.node.name.clone(),
+            check_id: row.check_id.clone(),
+            status: row.status.clone(),
+            // After a restart, a check has the catalog's output until it first runs.
+            output: format!("{TOKEN_DENIED}{}", row.output.trim_start_matches(TOKEN_DENIED)).into(),
+        };
+        rows.filter(|row| !row.service_id.is_empty())
+            .map(|row| Command::CheckStatus(Box::new(update(row))))
+            .collect()
     }
 
     fn check_update(&self, key: &Key, c: &CheckEntry) -> Operation {

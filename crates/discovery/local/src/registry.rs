@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 use types::{
-    DatacenterName, NodeName, SecretToken, Str, Tenancy,
+    DatacenterName, NodeName, SecretToken, ServiceName, Str, Tenancy,
     definition::CheckDefinition,
     record::{HealthCheck, Locality, Map, NodeService, status::CRITICAL},
 };
@@ -323,18 +323,43 @@ impl Registry {
 
     /// Services that have been critical for longer than one of their checks allows.
     pub fn overdue_services(&self, now_ms: u64) -> Vec<Key> {
-        let mut out = BTreeSet::new();
-        for (key, c) in &self.checks {
-            let (Some(since), Some(d)) = (c.critical_since_ms, &c.definition) else { continue };
-            if c.row.service_id.is_empty() || d.deregister_critical_service_after.is_zero() {
-                continue;
-            }
-            let limit = d.deregister_critical_service_after.max(DEREGISTER_AFTER_MIN);
-            if u128::from(now_ms.saturating_sub(since)) > limit.as_millis() {
-                out.insert(Key::new(&key.tenancy, &c.row.service_id));
+        let overdue = self
+            .deregistration_timers()
+            .filter(|(_, since, limit)| u128::from(now_ms.saturating_sub(*since)) > limit.as_millis());
+        BTreeSet::from_iter(overdue.map(|(service, ..)| service)).into_iter().collect()
+    }
+
+    /// For each critical check that will deregister its service: the service, since when the check is critical, and for how long it may be.
+    fn deregistration_timers(&self) -> impl Iterator<Item = (Key, u64, Duration)> {
+        self.checks.iter().filter_map(|(key, c)| {
+            let (since, limit) =
+                (c.critical_since_ms?, c.definition.as_ref()?.deregister_critical_service_after);
+            let service = Key::new(&key.tenancy, &c.row.service_id);
+            (!service.id.is_empty() && !limit.is_zero())
+                .then(|| (service, since, limit.max(DEREGISTER_AFTER_MIN)))
+        })
+    }
+
+    /// The instances with a minimum of healthy instances that a critical check will deregister, by service. Each service comes with the token
+    /// of one of them.
+    pub fn threatened_services(&self) -> BTreeMap<(Tenancy, ServiceName), (SecretToken, BTreeSet<Key>)> {
+        let mut out = BTreeMap::new();
+        for (key, ..) in self.deregistration_timers() {
+            if let Some(s) = self.services.get(&key).filter(|s| s.row.min_health_percent > 0) {
+                let service = (key.tenancy.clone(), s.row.service.clone());
+                out.entry(service).or_insert_with(|| (s.token.clone(), BTreeSet::new())).1.insert(key);
             }
         }
-        out.into_iter().collect()
+        out
+    }
+
+    /// Restarts the time after which the critical checks of `service` deregister it.
+    pub fn postpone_deregistration(&mut self, service: &Key, now_ms: u64) {
+        for key in self.checks_of(service) {
+            if let Some(since) = self.checks.get_mut(&key).and_then(|c| c.critical_since_ms.as_mut()) {
+                *since = now_ms;
+            }
+        }
     }
 
     /// Whether a check that begins now may have a state in the catalog. What applications tell is stored here instead.

@@ -45,6 +45,7 @@ pub(crate) fn service_row(d: &ServiceDefinition) -> Result<NodeService, LocalErr
         socket_path: d.socket_path.clone(),
         weights: d.weights.unwrap_or_default(),
         enable_tag_override: d.enable_tag_override,
+        min_health_percent: d.min_health_percent,
         locality: d.locality.clone(),
         proxy,
         connect: ServiceConnect { native: d.native },

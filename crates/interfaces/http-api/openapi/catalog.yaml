@@ -114,6 +114,7 @@ objects:
       Meta: string{}? | Metadata.
       Weights: Weights | Weights for load balancing.
       EnableTagOverride: boolean | Whether tags that are changed in the catalog override the agent's.
+      MinHealthPercent: integer | While a smaller share of the service is healthy, DNS and prepared queries return this instance despite failing checks. Not in Consul.
       Locality: Locality | Where it runs.
       Proxy: Proxy | Configuration of a proxy or gateway.
       Connect: ServiceConnect | How it takes part in the mesh.
@@ -175,6 +176,7 @@ objects:
       ServiceWeights!: Weights | Weights for load balancing.
       ServiceMeta!: string{} | The instance's metadata.
       ServiceEnableTagOverride!: boolean | Whether tags that are changed in the catalog override the agent's.
+      ServiceMinHealthPercent: integer | The instance's `MinHealthPercent`. Not in Consul.
       ServiceProxy!: Proxy | Configuration of a proxy or gateway.
       ServiceConnect!: ServiceConnect | How it takes part in the mesh.
       ServiceLocality!: Locality? | Where it runs.

@@ -98,6 +98,7 @@ internal:
   GET /v1/internal/ui/node/{node}: Read a node with its services and checks
   GET /v1/internal/ui/services: Summarise each service and its health
   GET /v1/internal/ui/failing: List the checks that do not pass
+  GET /v1/internal/ui/below-minimum: List the services that are below their minimum of healthy instances
   GET /v1/internal/ui/mesh: Read the services of a namespace and the calls between them
   GET /v1/internal/ui/exported-services: List the services exported to a peer
   GET /v1/internal/ui/imported: List the services imported from peers

@@ -344,6 +344,7 @@ pub(crate) const TABLE: &[Route] = routes! {
     SERVERS   "/v1/internal/ui/node/" => Get THERE wait(internal_ui::node);
     SERVERS   "/v1/internal/ui/services" => Get THERE Read(internal_ui::services, internal_ui::show, Meta::Index);
     SERVERS   "/v1/internal/ui/failing" => Get THERE Read(internal_ui::failing, internal_ui::show_failing, Meta::Index);
+    SERVERS   "/v1/internal/ui/below-minimum" => Get THERE wait(internal_ui::below_minimum);
     SERVERS   "/v1/internal/ui/mesh" => Get THERE wait(internal_ui::mesh);
     SERVERS   "/v1/internal/ui/exported-services" => Get THERE wait(internal_ui::exported);
     SERVERS   "/v1/internal/ui/imported" => Get THERE wait(internal_ui::imported);

@@ -113,7 +113,9 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
                 IntentionsAbout::Any => Need::Rows,
             }
         }
-        Query::Chain { tenancy, service } => Need::Named(Permission::named(Service, Read, tenancy, service)),
+        Query::Chain { tenancy, service } | Query::BelowMinimum(Some((tenancy, service))) => {
+            Need::Named(Permission::named(Service, Read, tenancy, service))
+        }
         Query::Merged(query) if has_instances(query) => need(query, lists_keys),
         Query::AllNamespaces { partition, query } if spans_namespaces(query) => {
             if let Query::Acl(_) = **query {
@@ -140,6 +142,7 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         | Query::KvList { .. }
         | Query::KvKeys { .. }
         | Query::KvReplicas(_)
+        | Query::BelowMinimum(None)
         | Query::ServiceHealth { .. }
         | Query::Nodes { .. }
         | Query::Services { .. }
@@ -372,6 +375,9 @@ pub(crate) fn keep(
             names.retain(|name, _| caller.may(Resource::Service, Level::Read, tenancy, name));
             names.len() < before
         }
+        QueryResult::BelowMinimum(rows) => {
+            retain(rows, |row| caller.may(Resource::Service, Level::Read, &row.tenancy, &row.service))
+        }
         QueryResult::KvReplicas(rows) => {
             retain(rows, |row| kv_prefixes::sees_prefix(caller, &row.tenancy, &row.prefix))
         }
@@ -464,6 +470,11 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
     match command {
         Command::Register(request) => register(store, caller, request)?,
         Command::Deregister(request) => deregister(store, caller, request)?,
+        // This permission also allows removing the check, or its service.
+        Command::CheckStatus(update) => {
+            let node = store.node_name(&update.tenancy, &PeerName::default(), &update.node);
+            need(Resource::Node, Level::Write, &update.tenancy.node_scope(), node)?;
+        }
         Command::Kv { tenancy, op } => kv(caller, tenancy, op)?,
         Command::KvHistory(command) => kv_prefixes::change_history(caller, command)?,
         Command::External(command) => match command.op {

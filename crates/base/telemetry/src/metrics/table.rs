@@ -280,6 +280,7 @@ pub const TABLE: &[Described] = &[
     gauge("state.nodes", "nodes", DC, Servers, "Nodes in the catalog."),
     gauge("state.service_instances", "instances", DC, Servers, "Service instances in the catalog."),
     gauge("state.services", "services", DC, Servers, "Distinct service names in the catalog."),
+    gauge("state.services_below_minimum", "services", NONE, Servers, "Services of which lookups return failing instances, because they are below min_health_percent."),
     timer("txn.apply", NONE, Servers, "Time for the leader to commit a transaction."),
     gauge("version", "1", &["version", "pre_release"], Every, "Always 1. The version label is the agent's Consul API level."),
 ];

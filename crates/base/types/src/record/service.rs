@@ -294,6 +294,8 @@ extensible! {
         pub ports: Ports => packed(1),
         /// How to reach an imported sidecar.
         pub peer_meta: Option<Arc<PeerMeta>> => packed(2),
+        /// DNS and prepared queries return this instance despite failing checks while fewer of the service's instances are healthy.
+        pub min_health_percent: i64 => optional(3, format = 6),
     }
     named by id
     packed in legacy

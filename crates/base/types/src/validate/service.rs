@@ -17,6 +17,7 @@ struct Subject<'a> {
     proxy: Option<&'a ServiceProxy>,
     locality: Option<&'a Locality>,
     sidecar: bool,
+    min_health_percent: i64,
 }
 
 /// The rules of a row of the catalog: what a catalog registration and a definition with `kind` must keep.
@@ -32,6 +33,7 @@ pub fn node_service(s: &NodeService) -> Result<(), Violations> {
         proxy: s.proxy.as_deref(),
         locality: s.locality.as_ref(),
         sidecar: false,
+        min_health_percent: s.min_health_percent,
     };
     let mut out = Vec::new();
     subject.check(&mut out);
@@ -51,10 +53,12 @@ pub fn definition(d: &ServiceDefinition) -> Result<(), Violations> {
         proxy: d.proxy.as_deref(),
         locality: d.locality.as_ref(),
         sidecar: d.sidecar.is_some(),
+        min_health_percent: d.min_health_percent,
     };
     let mut out = Vec::new();
     subject.check(&mut out);
     if let Some(sidecar) = &d.sidecar {
+        out.extend(min_health_percent(sidecar.min_health_percent).err());
         if !sidecar.id.is_empty() {
             out.push(Violation::SidecarId);
         }
@@ -70,6 +74,7 @@ impl Subject<'_> {
         if let Some(l) = self.locality {
             out.extend(locality(l).err());
         }
+        out.extend(min_health_percent(self.min_health_percent).err());
         let listens = self.port != 0 || !self.socket_path.is_empty();
         match &self.kind {
             ServiceKind::ConnectProxy => self.check_proxy(listens, out),
@@ -162,6 +167,14 @@ pub fn weights(w: &Weights) -> Result<(), Violation> {
         return Err(Violation::WeightRange);
     }
     Ok(())
+}
+
+/// The minimum share of healthy instances.
+///
+/// # Errors
+/// [`Violation::MinHealthPercent`].
+pub fn min_health_percent(percent: i64) -> Result<(), Violation> {
+    if (0..=100).contains(&percent) { Ok(()) } else { Err(Violation::MinHealthPercent(percent)) }
 }
 
 /// A zone needs a region.

@@ -61,6 +61,7 @@ fn of_query(query: &Query) -> Option<RequestArea> {
         | Query::ChecksInState { .. }
         | Query::ServiceHealth { .. }
         | Query::KindHealth { .. }
+        | Query::BelowMinimum(_)
         | Query::GroupHealth(_) => RequestArea::Health,
         Query::KvGet { .. }
         | Query::KvList { .. }
@@ -106,7 +107,7 @@ fn of_command(command: &Command) -> Option<RequestArea> {
         // Only a restore's first chunk is rate-limited, because rejecting a later chunk would waste the whole upload.
         Command::RestoreChunk { at: 1.., .. } | Command::RestoreCommit { .. } => return None,
         Command::Batch(commands) => commands.first().and_then(of_command).unwrap_or(RequestArea::Internal),
-        Command::Register(_) | Command::Deregister(_) => RequestArea::Catalog,
+        Command::Register(_) | Command::Deregister(_) | Command::CheckStatus(_) => RequestArea::Catalog,
         Command::Kv { .. } | Command::KvHistory(_) | Command::KvReplica(_) => RequestArea::Kv,
         Command::Txn { .. } => RequestArea::Txn,
         Command::Export(_) => RequestArea::ConfigEntry,

@@ -66,7 +66,7 @@ fn changes_health(command: &Command) -> bool {
     match command {
         Command::Batch(commands) => commands.iter().any(changes_health),
         Command::Register(register) => !register.checks.is_empty() || register.service.is_none(),
-        Command::Deregister(_) | Command::External(_) => true,
+        Command::Deregister(_) | Command::External(_) | Command::CheckStatus(_) => true,
         _ => false,
     }
 }

@@ -20,7 +20,7 @@ impl Service {
             && matches!(request.target, ExecuteTarget::Named(_))
     }
 
-    /// Finishes a prepared query that ran locally. If it found no instances and `fails_over` is set, tries the failover targets.
+    /// Finishes a prepared query that ran locally. If it found no healthy instance and `fails_over` is set, tries the failover targets.
     pub(super) async fn executed(
         &self,
         request: Execute,
@@ -51,11 +51,17 @@ impl Service {
             let remote_query = PreparedQuery::clone(&query);
             match self.query_target(request, options, remote_query, &target).await {
                 Ok(Some(remote)) if !remote.nodes.is_empty() => {
-                    found.nodes = remote.nodes;
-                    found.sorted = false;
-                    found.datacenter = remote.datacenter;
-                    found.peer = target.peer;
-                    return;
+                    // Instances that only a minimum keeps are the last resort, and the nearest of those win.
+                    let has_healthy = remote.nodes.iter().any(|row| query.service.is_healthy(row));
+                    if has_healthy || found.nodes.is_empty() {
+                        found.nodes = remote.nodes;
+                        found.sorted = false;
+                        found.datacenter = remote.datacenter;
+                        found.peer = target.peer;
+                    }
+                    if has_healthy {
+                        return;
+                    }
                 }
                 Ok(_) => {}
                 Err(error) => {

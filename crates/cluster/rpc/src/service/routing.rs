@@ -100,7 +100,13 @@ impl Service {
         let facts = envelope.body.facts();
         let lacks_fallback = matches!(
             envelope.body,
-            Body::Query { query: Query::External(_) | Query::KvHistory(_) | Query::KvReplicas(_), .. }
+            Body::Query {
+                query: Query::External(_)
+                    | Query::KvHistory(_)
+                    | Query::KvReplicas(_)
+                    | Query::BelowMinimum(_),
+                ..
+            }
         ) || matches!(&envelope.body, Body::Submit { command, .. } if is_checker_report(command));
         let timeout = facts.server_timeout(&self.config, !self.is_own(envelope.datacenter.as_deref()));
         let mut leader = self.leader_for(&envelope);

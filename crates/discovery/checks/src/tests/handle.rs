@@ -113,6 +113,23 @@ async fn services_critical_for_too_long_are_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removal_waits_while_the_service_is_or_may_be_below_its_minimum() {
+    let a = start().await;
+    let mut d = ServiceDefinition { min_health_percent: 50, ..web() };
+    d.checks[0].deregister_critical_service_after = Duration::from_secs(90);
+    put(&a, d).await;
+    for (is_below, is_down, seconds) in [(true, false, 301), (false, true, 300), (false, false, 85)] {
+        {
+            let mut servers = a.servers.0.lock();
+            (servers.is_below_minimum, servers.down) = (is_below, is_down);
+        }
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        assert!(a.state.services().contains_key("web"), "below: {is_below}, down: {is_down}");
+    }
+    a.until(|s| s.services().is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn api_registrations_outlive_the_agent_and_files_win() {
     let dir = tempfile::tempdir().unwrap();
     let on_disk = || LocalConfig { data_dir: Some(dir.path().into()), ..config() };

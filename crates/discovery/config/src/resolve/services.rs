@@ -268,6 +268,10 @@ fn service(b: &Block<'_>) -> ServiceDefinition {
     if let Some(Err(e)) = weights.as_ref().map(validate::weights) {
         b.error("weights", format!("Invalid weight definition for service {name}: {e}"));
     }
+    let min_health_percent = b.int("min_health_percent");
+    if let Err(e) = validate::min_health_percent(min_health_percent) {
+        b.error("min_health_percent", format!("invalid min_health_percent for service {name}: {e}"));
+    }
     let (address, mut port, socket_path) = (b.text("address"), b.int("port"), b.text("socket_path"));
     let mut tagged_addresses = b.inner("tagged_addresses").map(|t| {
         let of = |a: &Block<'_>| ServiceAddress { address: a.text("address"), port: a.int("port") };
@@ -294,6 +298,7 @@ fn service(b: &Block<'_>) -> ServiceDefinition {
         meta,
         weights,
         enable_tag_override: b.bool("enable_tag_override"),
+        min_health_percent,
         token: SecretToken::new(b.text("token")),
         checks,
         locality: b.inner("locality").map(|l| Locality { region: l.text("region"), zone: l.text("zone") }),

@@ -309,7 +309,7 @@ pub(super) const SEGMENT: &[Field] = &[
 
 /// Keys of a service.
 // Statics, not constants: a service may hold a sidecar service.
-pub static SERVICE: [Field; 20] = [
+pub static SERVICE: [Field; 21] = [
     key("address", Text),
     key("check", Stanza(&CHECK)),
     key("checks", StanzaList(&CHECK)),
@@ -319,6 +319,7 @@ pub static SERVICE: [Field; 20] = [
     key("kind", Text),
     key("locality", Stanza(LOCALITY)),
     key("meta", TextMap),
+    key("min_health_percent", Int),
     key("name", Text),
     key("namespace", Text),
     key("partition", Text),

@@ -25,6 +25,7 @@ pub fn agent_service(out: &mut Vec<u8>, s: &NodeService, datacenter: &str, conte
     tagged_addresses(&mut o, key!("TaggedAddresses"), s.tagged_addresses.as_ref());
     weights(o.value(key!("Weights")), s.weights);
     o.bool(key!("EnableTagOverride"), s.enable_tag_override);
+    o.i64_omit(key!("MinHealthPercent"), s.min_health_percent);
     if s.index.create != 0 {
         o.u64(key!("CreateIndex"), s.index.create);
     }

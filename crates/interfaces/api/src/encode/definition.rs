@@ -36,6 +36,7 @@ fn definition(out: &mut Vec<u8>, d: &ServiceDefinition, sidecar: bool) {
         tagged => tagged_addresses(&mut o, key!("TaggedAddresses"), tagged.as_ref()),
     }
     o.bool_omit(key!("EnableTagOverride"), d.enable_tag_override);
+    o.i64_omit(key!("MinHealthPercent"), d.min_health_percent);
     if let Some(m) = &d.meta {
         string_map(o.value(key!("Meta")), m);
     }

@@ -46,6 +46,7 @@ fn instance(out: &mut Vec<u8>, s: &NodeService, no_tags: NoTags) {
     o.str_omit(key!("SocketPath"), &s.socket_path);
     weights(o.value(key!("Weights")), s.weights);
     o.bool(key!("EnableTagOverride"), s.enable_tag_override);
+    o.i64_omit(key!("MinHealthPercent"), s.min_health_percent);
     if let Some(l) = &s.locality {
         locality(o.value(key!("Locality")), l);
     }
@@ -182,6 +183,7 @@ fn service_node(out: &mut Vec<u8>, n: &Node, s: &NodeService) {
     ports(&mut o, key!("ServicePorts"), &s.ports);
     o.str(key!("ServiceSocketPath"), &s.socket_path);
     o.bool(key!("ServiceEnableTagOverride"), s.enable_tag_override);
+    o.i64_omit(key!("ServiceMinHealthPercent"), s.min_health_percent);
     catalog_proxy(o.value(key!("ServiceProxy")), s);
     connect(o.value(key!("ServiceConnect")), s);
     match &s.locality {

@@ -106,6 +106,7 @@ pub(super) fn node_service(v: &Json) -> Result<NodeService, DecodeError> {
             Ok(true)
         }
         "enabletagoverride" => v.set_bool(&mut s.enable_tag_override),
+        "minhealthpercent" => v.set_i64(&mut s.min_health_percent),
         "locality" => locality(v).map(|l| s.locality = l).map(|()| true),
         "proxy" => proxy(v).map(|p| s.proxy = p).map(|()| true),
         "connect" => {

@@ -54,6 +54,7 @@ fn service(v: &Json) -> Result<ServiceDefinition, DecodeError> {
         "weights" => weights(v).map(|w| d.weights = w).map(|()| true),
         "token" => v.set_secret(&mut d.token),
         "enabletagoverride" | "enable_tag_override" => v.set_bool(&mut d.enable_tag_override),
+        "minhealthpercent" | "min_health_percent" => v.set_i64(&mut d.min_health_percent),
         "locality" => locality(v).map(|l| d.locality = l).map(|()| true),
         "proxy" => proxy(v).map(|p| d.proxy = p).map(|()| true),
         "connect" => connect(v, &mut d).map(|()| true),

@@ -91,6 +91,23 @@ pub(crate) fn show_failing(read: &Read, response: &QueryResponse) -> Reply {
     }))
 }
 
+/// Lists the services of a namespace that are below their minimum of healthy instances. Never blocks.
+pub(crate) fn below_minimum<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        let options = QueryOptions { min_index: 0, ..query_options(ctx, Family::Other)? };
+        let QueryResult::BelowMinimum(mut rows) = ask(ctx, Query::BelowMinimum(None), &options).await?.result
+        else {
+            return Err(unexpected());
+        };
+        rows.retain(|row| row.tenancy == ctx.tenancy());
+        Ok(Reply::json(objects(&rows, |object, row| {
+            api::encode::string(object.dynamic("Service"), &row.service);
+            api::encode::u64(object.dynamic("Healthy"), row.share.healthy.into());
+            api::encode::u64(object.dynamic("Counted"), row.share.counted.into());
+        })))
+    })
+}
+
 async fn instances(
     ctx: &Ctx<'_>,
     options: &QueryOptions,

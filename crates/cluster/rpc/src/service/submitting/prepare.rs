@@ -6,6 +6,7 @@
 //! | [`before_routing`] | Spells a token's accessor ID as it is stored | The stored token decides which datacenter applies the write |
 //! | [`before_forwarding`], [`for_log`] | Replaces a check-and-set index with the stored one | Clients read a derived index of gateways and routes |
 //! | [`Service::permitted`] | Pins tenancies and times of ACL objects and namespaces | Authorization must see the final form |
+//! | [`for_log`] | Turns the status of a check into a registration | The log keeps its format |
 //! | [`for_log`] | Spells the names of linked policies and roles as they are stored | Applying compares them exactly |
 //! | [`for_log`] | Chooses the command of a prepared query | Its pattern decides the format |
 //! | [`for_log`] | Batches an `exported-services` entry with the conversion of its resources | Both must apply at one index |
@@ -106,6 +107,7 @@ pub(super) async fn for_log(
     }
     {
         let store = server.hub.load();
+        store.use_stored_check(&mut command).map_err(RequestError::Refused)?;
         store.admit(&command).map_err(RequestError::Refused)?;
         store.use_stored_cas(&mut command);
         store.use_stored_link_names(&mut command);
