@@ -20,6 +20,8 @@ mod availability;
 mod check;
 #[path = "sim/expiry.rs"]
 mod expiry;
+#[path = "sim/followers.rs"]
+mod followers;
 #[path = "sim/healing.rs"]
 mod healing;
 #[path = "sim/history.rs"]
@@ -42,6 +44,8 @@ mod shape;
 mod situations;
 #[path = "sim/truth.rs"]
 mod truth;
+#[path = "sim/truth_among_faults.rs"]
+mod truth_among_faults;
 #[path = "sim/world.rs"]
 mod world;
 
@@ -65,6 +69,8 @@ const MOVES: Script = |seed| Box::pin(history::of_moves(seed));
 const REPLACEMENTS: Script = |seed| Box::pin(history::of_replacements(seed));
 const EXPIRY: Script = |seed| Box::pin(history::of_expiry(seed));
 const INCIDENTS: Script = |seed| Box::pin(history::of_incidents(seed));
+const HEALTH: Script = |seed| Box::pin(history::of_health(seed));
+const NEW_LOGS: Script = |seed| Box::pin(history::of_new_logs(seed));
 const STOPS: Script = |seed| Box::pin(history::of_stops(seed));
 const ONE_WAY_CUTS: Script = |seed| Box::pin(history::of_one_way_cuts(seed));
 
@@ -139,8 +145,13 @@ fn a_deliberate_bug_is_caught() {
         Fault::NoRepair => shape.has(Kind::LiveDamage),
         _ => true,
     };
+    let script = match fault {
+        Fault::HealthNeedsSpace | Fault::IsolatedLeaderFailsAll => INCIDENTS,
+        Fault::ChangesAcrossLogs | Fault::ReplacedPrimaryDeletes => NEW_LOGS,
+        _ => FAULTS,
+    };
     let mut seeds = (1..=SWEEP_SEEDS).filter(|seed| can_trigger(Shape::of(*seed)));
-    let caught = seeds.find_map(|seed| Some((seed, history(FAULTS, seed).failures.into_iter().next()?)));
+    let caught = seeds.find_map(|seed| Some((seed, history(script, seed).failures.into_iter().next()?)));
     let (seed, failure) = caught.expect("no seed notices it");
     println!("{fault} is caught by seed {seed}: {failure}");
 }
@@ -173,6 +184,16 @@ fn requests_go_on_beside_a_broken_link_to_the_leader() {
 #[test]
 fn health_stays_true_during_an_incident() {
     sweep(INCIDENTS, &[]);
+}
+
+#[test]
+fn health_stays_true_among_all_faults() {
+    sweep(HEALTH, &[]);
+}
+
+#[test]
+fn followers_of_changes_notice_a_new_history() {
+    sweep(NEW_LOGS, &[]);
 }
 
 #[test]

@@ -1,6 +1,8 @@
-//! Scripted situations that the nemeses do not create: a second cluster, an empty disk while all servers are down, and a silent host.
+//! Scripted situations that the nemeses do not create: a second cluster, an empty disk while all servers are down, a silent host, and
+//! hosts that fail during an incident.
 
 mod empty_restart;
+mod health;
 mod neighbor;
 mod silent_host;
 
@@ -34,6 +36,8 @@ pub enum Scenario {
     EmptyRestart,
     /// Each server in turn loses all packets while client agents have blocking queries.
     SilentHost,
+    /// Hosts and checks fail during incidents of the servers, and discovery and locks are compared with the truth.
+    Health,
 }
 
 /// The context shared by the steps of a scenario.
@@ -47,7 +51,7 @@ struct Stage<'a> {
 
 impl Scenario {
     /// All scenarios.
-    pub const ALL: [Self; 3] = [Self::Neighbor, Self::EmptyRestart, Self::SilentHost];
+    pub const ALL: [Self; 4] = [Self::Neighbor, Self::EmptyRestart, Self::SilentHost, Self::Health];
 
     /// The name on the command line.
     pub const fn name(self) -> &'static str {
@@ -55,6 +59,7 @@ impl Scenario {
             Self::Neighbor => "neighbor",
             Self::EmptyRestart => "empty-restart",
             Self::SilentHost => "silent-host",
+            Self::Health => "health",
         }
     }
 
@@ -67,9 +72,15 @@ impl Scenario {
             Self::Neighbor => (2 * SERVERS, 1),
             Self::EmptyRestart => (SERVERS, 1),
             Self::SilentHost => (SERVERS, 2),
+            Self::Health => (SERVERS, health::CLIENTS),
         };
         let setup = Setup { servers, clients, spaces: true, raft_multiplier: 2, ..setup.clone() };
-        let cluster = Cluster::neighbors(&setup, SERVERS, SETTINGS)?;
+        let cluster = if self == Self::Health {
+            let setup = Setup { small_disks: true, clocks: true, slow_disks: true, ..setup };
+            Cluster::neighbors(&setup, SERVERS, health::SETTINGS)?
+        } else {
+            Cluster::neighbors(&setup, SERVERS, SETTINGS)?
+        };
         let net = cluster.net.as_ref().context("scenarios need network namespaces")?;
         // Use a separate thread, because a thread that enters the clients' network namespace stays in it.
         let work = || {
@@ -82,6 +93,7 @@ impl Scenario {
                 Self::Neighbor => neighbor::run(&stage),
                 Self::EmptyRestart => empty_restart::run(&stage),
                 Self::SilentHost => silent_host::run(&stage),
+                Self::Health => health::run(&stage),
             };
             match cluster.panics() {
                 panics if panics.is_empty() || matches!(verdict, Ok(Some(_))) => verdict,

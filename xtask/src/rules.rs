@@ -151,7 +151,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("outbound", &["types", "runtime", "tls"]),
     ("checks", &["types", "api", "disk", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
     ("federation", &["types", "faults", "rpc", "runtime", "tls"]),
-    ("leader", &["types", "connect-ca", "rpc", "runtime", "telemetry", "api"]),
+    ("leader", &["types", "connect-ca", "faults", "rpc", "runtime", "telemetry", "api"]),
     (
         "membership",
         &["types", "faults", "federation", "gossip-driver", "leader", "raft", "rpc", "runtime", "telemetry"],

@@ -173,6 +173,14 @@ impl Journal {
         }
     }
 
+    /// Forgets what is known of a datacenter's log, before that is replaced by one with the same terms and indexes.
+    pub fn forget_log(&self, datacenter: &'static str) {
+        let mut inner = self.0.lock();
+        inner.clusters.remove(datacenter);
+        inner.leaders.retain(|(of, _), _| *of != datacenter);
+        inner.digests.retain(|(of, _), _| *of != datacenter);
+    }
+
     /// Checks that a datacenter has a single cluster, with at most one leader per term.
     pub fn status(
         &self,

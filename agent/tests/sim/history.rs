@@ -3,14 +3,14 @@
 use crate::{
     availability,
     check::{Mark, Marks},
-    expiry,
+    expiry, followers,
     healing::{self, await_that, heal},
     host::PRIMARY,
     load::{self, Application},
     nemesis::{Nemesis, Turns},
     replacements,
     shape::{Kind, Shape},
-    situations, truth,
+    situations, truth, truth_among_faults,
     world::World,
 };
 use catalog::run_query;
@@ -129,6 +129,23 @@ pub async fn of_incidents(seed: u64) -> History {
     let mut rng = RngSeed::fixed(seed).fork("events");
     let (world, _logging) = available(seed, &mut rng).await;
     truth::during_incident(&world, seed, &mut rng).await;
+    end(&world).await
+}
+
+/// Runs a simulation in which the catalog is compared with what is true on the hosts, under the faults of [`of_faults`].
+pub async fn of_health(seed: u64) -> History {
+    let (world, _logging) = World::new(seed, Shape { secondary_servers: 0, ..Shape::of(seed) });
+    truth_among_faults::observe(&world, RngSeed::fixed(seed)).await;
+    end(&world).await
+}
+
+/// Runs a simulation in which the primary's history is replaced while others follow its changes.
+pub async fn of_new_logs(seed: u64) -> History {
+    let mut rng = RngSeed::fixed(seed).fork("events");
+    let shape = Shape { secondary_servers: 1, has_acls: rng.random(), ..Shape::plain() };
+    let (world, _logging) = World::new(seed, shape);
+    heal(&world).await;
+    followers::across_histories(&world, &mut rng).await;
     end(&world).await
 }
 

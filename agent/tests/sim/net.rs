@@ -174,6 +174,21 @@ impl Net {
         self.change(|s| s.without_gossip.extend([(from, to)]));
     }
 
+    /// Undoes [`Self::firewall`] and [`Self::block_gossip`].
+    pub fn open_ports(&self) {
+        self.change(|s| {
+            s.firewalled.clear();
+            s.without_gossip.clear();
+        });
+    }
+
+    /// Whether gossip can pass both ways between two hosts, if they run.
+    pub fn passes_gossip(&self, a: IpAddr, b: IpAddr) -> bool {
+        let s = self.state.lock();
+        let is_open = |link| !s.cut.contains(&link) && !s.without_gossip.contains(&link);
+        is_open((a, b)) && is_open((b, a)) && s.are_running(a, b)
+    }
+
     /// Pauses or resumes a host. A paused host's traffic is held.
     pub fn pause(&self, ip: IpAddr, is_paused: bool) {
         self.change(|s| {
@@ -204,10 +219,9 @@ impl Net {
     /// Ends every fault of the network.
     pub fn heal(&self) {
         self.calm();
+        self.open_ports();
         self.change(|s| {
             s.cut.clear();
-            s.firewalled.clear();
-            s.without_gossip.clear();
             s.paused.clear();
             s.bandwidth.clear();
         });

@@ -27,14 +27,14 @@ use types::{
     record::{SERF_HEALTH, Session, status},
 };
 
-const SERVICE: &str = "app";
+pub const SERVICE: &str = "app";
 const CHECK: &str = "service:app";
-const TTL: Duration = Duration::from_secs(6);
-const STEP: Duration = Duration::from_millis(500);
+pub const TTL: Duration = Duration::from_secs(6);
+pub const STEP: Duration = Duration::from_millis(500);
 /// From a change on an agent until the catalog has it.
 const SYNC_BOUND: Duration = Duration::from_secs(3);
 /// From the death of a host until the catalog has it. A leader without gossip must first notice that, and hand over.
-const DEATH_BOUND: Duration = Duration::from_secs(20);
+pub const DEATH_BOUND: Duration = Duration::from_secs(20);
 /// From a restore until the agents have registered again.
 const RESTORE_BOUND: Duration = Duration::from_secs(5);
 /// Longer than a member without gossip needs to declare all others failed.
@@ -54,7 +54,7 @@ enum Incident {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Failure {
+pub enum Failure {
     Death,
     FailingCheck,
     Silence,
@@ -75,19 +75,19 @@ fn service(name: &str, checks: Vec<CheckDefinition>) -> ServiceDefinition {
     ServiceDefinition { name: name.into(), port: 80, checks, ..ServiceDefinition::default() }
 }
 
-async fn reload(world: &World, at: usize) {
+pub async fn reload(world: &World, at: usize) {
     let Some(agent) = world.agent(at) else { return };
     let services = vec![service(SERVICE, vec![CheckDefinition { ttl: TTL, ..CheckDefinition::default() }])];
     let files = FileDefinitions { services, checks: Vec::new(), token: world.token() };
     agent.local().reload(files).await.expect("the files are valid");
 }
 
-async fn report(world: &World, at: usize, status: &str) {
-    let agent = world.agent(at).expect("it runs");
+pub async fn report(world: &World, at: usize, status: &str) {
+    let Some(agent) = world.agent(at) else { return };
     agent.local().update_ttl(CHECK, status, "").await.expect("it has the check");
 }
 
-fn is_listed(state: &Store, node: &str) -> bool {
+pub fn is_listed(state: &Store, node: &str) -> bool {
     let query = Query::ServiceHealth {
         tenancy: Tenancy::default(),
         peer: PeerName::default(),
@@ -100,13 +100,13 @@ fn is_listed(state: &Store, node: &str) -> bool {
     rows.iter().any(|row| row.node.name.as_str() == node)
 }
 
-fn holds_lock(state: &Store, node: &str) -> bool {
+pub fn holds_lock(state: &Store, node: &str) -> bool {
     let query = Query::KvGet { tenancy: Tenancy::default(), key: node.into() };
     matches!(run_query(state, &query, &[]).0, QueryResult::Kv(Some(entry)) if entry.session.is_some())
 }
 
 /// Starts the instances and takes the locks.
-async fn deploy(world: &World, clients: &[usize]) {
+pub async fn deploy(world: &World, clients: &[usize]) {
     for &at in clients {
         reload(world, at).await;
     }
@@ -119,12 +119,16 @@ async fn deploy(world: &World, clients: &[usize]) {
     })
     .await;
     for name in clients.iter().map(|at| world.name(*at)) {
-        let (id, node_checks) = (Str::new(&name), vec![SERF_HEALTH.into()]);
-        let session =
-            Session { id: id.clone(), node: name.as_str().into(), node_checks, ..Session::default() };
-        let take = Command::Batch(vec![Command::SessionCreate(Box::new(session)), lock(&name, &id)]);
-        world.leader(PRIMARY).expect("it is healed").propose(take).await.expect("a lock");
+        world.leader(PRIMARY).expect("it is healed").propose(take_lock(world, &name)).await.expect("a lock");
     }
+}
+
+/// Locks the key that has the name of `node`, with a new session that ends when that node fails.
+pub fn take_lock(world: &World, node: &str) -> Command {
+    let id = Str::from(format!("{node}-{}", world.since.elapsed().as_millis()));
+    let node_checks = vec![SERF_HEALTH.into()];
+    let session = Session { id: id.clone(), node: node.into(), node_checks, ..Session::default() };
+    Command::Batch(vec![Command::SessionCreate(Box::new(session)), lock(node, &id)])
 }
 
 async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Store) {

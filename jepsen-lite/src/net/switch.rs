@@ -32,6 +32,8 @@ const LAN_GOSSIP: u16 = 8301;
 pub struct Rules {
     /// The (source, destination) pairs whose packets are all dropped.
     pub cut: BTreeSet<(usize, usize)>,
+    /// The device whose packets to the gossip ports of others are dropped, as are those to its own.
+    pub without_gossip: Option<usize>,
     /// The fraction of packets between servers that is dropped, 0 to 1.
     pub loss: f64,
     /// Minimum latency between servers.
@@ -52,7 +54,7 @@ struct DelayedPacket {
 
 struct Inner {
     devices: Vec<Arc<File>>,
-    /// The first `servers` devices belong to servers. Rules other than `cut` apply only between them.
+    /// The first `servers` devices belong to servers. Rules other than `cut` and `without_gossip` apply only between them.
     servers: usize,
     prefix: [u8; 3],
     rules: RwLock<Rules>,
@@ -134,6 +136,12 @@ impl Switch {
     }
 }
 
+/// The destination port of a UDP or TCP packet.
+fn port(packet: &[u8]) -> Option<u16> {
+    let header = usize::from(packet.first()? & 15) * 4;
+    packet.get(header + 2..header + 4).map(|p| u16::from_be_bytes([p[0], p[1]]))
+}
+
 impl Inner {
     fn forward(&self, from: usize) {
         let mut buf = [0; PACKET_MAX];
@@ -143,7 +151,8 @@ impl Inner {
             let Some(to) = self.target(packet) else { continue };
             let between = from < self.servers && to < self.servers;
             let rules = self.rules.read();
-            if rules.cut.contains(&(from, to)) {
+            let lacks_gossip = rules.without_gossip.is_some_and(|n| n == from || n == to);
+            if rules.cut.contains(&(from, to)) || (lacks_gossip && port(packet) == Some(LAN_GOSSIP)) {
                 continue;
             }
             if between {
@@ -177,9 +186,7 @@ impl Inner {
     }
 
     fn keep(&self, to: usize, packet: &[u8]) {
-        let header = usize::from(packet[0] & 15) * 4;
-        let port = packet.get(header + 2..header + 4).map(|p| u16::from_be_bytes([p[0], p[1]]));
-        if packet.get(9) == Some(&UDP) && port == Some(LAN_GOSSIP) {
+        if packet.get(9) == Some(&UDP) && port(packet) == Some(LAN_GOSSIP) {
             let mut kept = self.kept.lock();
             if kept.len() == KEPT_MAX {
                 kept.pop_front();

@@ -98,4 +98,9 @@ mod scenarios {
     fn empty_restart() -> Result<()> {
         passes(Scenario::EmptyRestart)
     }
+
+    #[test]
+    fn health() -> Result<()> {
+        passes(Scenario::Health)
+    }
 }

@@ -21,7 +21,8 @@ pub(crate) fn adds_data(command: &Command, state: &Store) -> bool {
         Command::Batch(commands) => commands.iter().any(|command| adds_data(command, state)),
         Command::Revised(command) | Command::Stamped { command, .. } => adds_data(command, state),
         Command::Register(register) => {
-            !exists(state, &register.tenancy, &register.node, register.service.as_deref())
+            faults::on(faults::Fault::HealthNeedsSpace)
+                || !exists(state, &register.tenancy, &register.node, register.service.as_deref())
         }
         Command::Kv { op, .. } => !matches!(
             op,

@@ -31,7 +31,7 @@ pub(crate) struct Guard {
 impl Guard {
     /// Why deletions are held, if they are.
     async fn reason(&self) -> Result<Option<Str>, RequestError> {
-        if (self.expected)().is_empty() {
+        if (self.expected)().is_empty() || faults::on(faults::Fault::ReplacedPrimaryDeletes) {
             return Ok(None);
         }
         let Settings { primary, token, .. } = self.settings.clone();

@@ -222,7 +222,7 @@ impl ViewHub {
 
     /// A hash of that name, or 0 while there is none.
     pub(crate) fn log_id(&self) -> u64 {
-        self.log_id.load(Ordering::Acquire)
+        if faults::on(faults::Fault::ChangesAcrossLogs) { 0 } else { self.log_id.load(Ordering::Acquire) }
     }
 
     /// How often the whole state was replaced.

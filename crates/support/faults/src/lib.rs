@@ -55,6 +55,14 @@ pub enum Fault {
     LaggingFollowerServes,
     /// A running server does not replace files that were deleted or damaged.
     NoRepair,
+    /// A full disk refuses changes of health.
+    HealthNeedsSpace,
+    /// A leader that gossip has cut off marks the other members as failed.
+    IsolatedLeaderFailsAll,
+    /// A change query continues in another log that uses the same indexes.
+    ChangesAcrossLogs,
+    /// A secondary replicates the deletions of a primary that is another cluster than before.
+    ReplacedPrimaryDeletes,
 }
 
 impl Fault {
@@ -76,7 +84,7 @@ impl Fault {
     ];
 
     /// The faults that the agent simulation detects.
-    pub const SIMULATED: [Self; 10] = [
+    pub const SIMULATED: [Self; 14] = [
         Self::SnapshotErrorIsFatal,
         Self::FixedRaftTimeouts,
         Self::WallClockDeadlines,
@@ -87,6 +95,10 @@ impl Fault {
         Self::RotationDropsRoot,
         Self::LaggingFollowerServes,
         Self::NoRepair,
+        Self::HealthNeedsSpace,
+        Self::IsolatedLeaderFailsAll,
+        Self::ChangesAcrossLogs,
+        Self::ReplacedPrimaryDeletes,
     ];
 
     /// The fault's name in `PRAETOR_FAULT`.
@@ -115,6 +127,10 @@ impl Fault {
             Self::RotationDropsRoot => "rotation-drops-root",
             Self::LaggingFollowerServes => "lagging-follower-serves",
             Self::NoRepair => "no-repair",
+            Self::HealthNeedsSpace => "health-needs-space",
+            Self::IsolatedLeaderFailsAll => "isolated-leader-fails-all",
+            Self::ChangesAcrossLogs => "changes-across-logs",
+            Self::ReplacedPrimaryDeletes => "replaced-primary-deletes",
         }
     }
 

@@ -14,7 +14,8 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// # Errors
 /// No response arrives, or it is malformed.
 pub fn query_dns(server: SocketAddr, name: &str) -> Result<Vec<String>> {
-    let socket = UdpSocket::bind((server.ip(), 0))?;
+    let source = if server.ip().is_loopback() || server.is_ipv6() { server.ip() } else { [0; 4].into() };
+    let socket = UdpSocket::bind((source, 0))?;
     socket.set_read_timeout(Some(LIMIT))?;
     socket.connect(server)?;
     // The header: ID, recursion desired, one question.

@@ -26,7 +26,8 @@ impl<R> Duties<'_, R> {
                     .is_some_and(|health| health.last_contact < ANSWERED_WITHIN)
         });
         let witnesses = witnesses(&members, &Vec::from_iter(servers.iter().map(|server| server.id)));
-        let is_cut_off = !self.reaches_half(&witnesses).await;
+        let is_cut_off =
+            !faults::on(faults::Fault::IsolatedLeaderFailsAll) && !self.reaches_half(&witnesses).await;
         let was_holding = self.isolation.is_holding();
         let verdict = self.isolation.judge(is_cut_off, &members, Instant::now());
         match (was_holding, verdict) {
