@@ -5,7 +5,7 @@ use config::settings::NodeSettings;
 use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
 use poll::Backoff;
 use rand::Rng as _;
-use rpc::{Follower, Pace, Pool, Reader, ServerList, Service, Update, message::Enrolled};
+use rpc::{Follower, Pace, Pool, Reader, ServerList, Service, message::Enrolled};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -201,15 +201,15 @@ fn trust(query: Arc<dyn Reader>, tls: Arc<Tls>, tasks: &Tasks) {
     tasks.spawn_critical("auto_encrypt", async move {
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
         // Pass a fixed seed for retry jitter, because this watch reads the server's own state and cannot overload another server.
-        let mut roots = Follower::new(Query::CaRoots, options, ROOTS, 0);
+        let (mut roots, mut trusted) = (Follower::new(Query::CaRoots, options, ROOTS, 0), None);
         while let Some(update) = stop.race(roots.next(&*query)).await {
             let why = match update {
-                Ok(Update {
-                    changed: true,
-                    response: QueryResponse { result: QueryResult::CaRoots(found), .. },
-                }) => {
-                    let client_authorities = found.roots.into_iter().map(|r| r.root_cert).collect();
+                Ok(QueryResponse { result: QueryResult::CaRoots(found), .. })
+                    if trusted.as_ref() != Some(&found) =>
+                {
+                    let client_authorities = found.roots.iter().map(|r| r.root_cert.clone()).collect();
                     let Err(e) = tls.learn(Learned { client_authorities, ..Learned::default() }) else {
+                        trusted = Some(found);
                         continue;
                     };
                     roots.failed();

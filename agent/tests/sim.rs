@@ -193,7 +193,7 @@ fn health_stays_true_among_all_faults() {
 
 #[test]
 fn followers_of_changes_notice_a_new_history() {
-    sweep(NEW_LOGS, &[]);
+    sweep(NEW_LOGS, &[14]);
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl Client {
             };
             if let Some(update) = update {
                 // Errors need no handling here: the watch backs off and retries.
-                if let Ok(QueryResult::CaRoots(found)) = update.map(|update| update.response.result)
+                if let Ok(QueryResult::CaRoots(found)) = update.map(|update| update.result)
                     && let Some(root) = found.roots.iter().find(|root| root.active && root.id != active_root)
                 {
                     active_root = root.id.clone();

@@ -111,8 +111,8 @@ async fn watch(world: &World, at: usize, seen: &Mutex<Keys>) {
     let agent = world.agent(at).expect("it runs");
     let mut follower = Follower::new(listing(), options(world, Consistency::Default), PACE, 1);
     loop {
-        if let Some(update) = follower.next(agent.streams()).await.ok().filter(|update| update.changed) {
-            *seen.lock() = keys(&update.response.result);
+        if let Ok(update) = follower.next(agent.streams()).await {
+            *seen.lock() = keys(&update.result);
         }
     }
 }

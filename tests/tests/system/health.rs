@@ -35,10 +35,24 @@ fn lookups_return_failing_instances_while_the_service_is_below_its_minimum() -> 
     let mut cluster = secured::start(1, |node| {
         configure(node, PROMETHEUS);
         configure(node, &format!("acl {{ tokens {{ dns = {MANAGEMENT:?} }} }}"));
+        configure(node, "dns_config { only_passing = true }");
     })?;
     let (server, client) = (&cluster.nodes[0], &cluster.nodes[1]);
     let invalid = json!({ "Name": "web", "MinHealthPercent": 101 }).to_string();
     refused(client, ("PUT", "/v1/agent/service/register", &invalid), MANAGEMENT, 400, "MinHealthPercent")?;
+    let sidecar =
+        json!({ "Name": "web", "Port": 80, "Connect": { "SidecarService": { "MinHealthPercent": 50 } } });
+    refused(
+        client,
+        ("PUT", "/v1/agent/service/register", &sidecar.to_string()),
+        MANAGEMENT,
+        400,
+        "service-resolver",
+    )?;
+    let file = cluster.dir().join("fraction.hcl");
+    std::fs::write(&file, r#"service { name = "web" min_health_percent = 0.5 }"#)?;
+    let fraction = secured::run(client, MANAGEMENT, &["services", "register", &file.display().to_string()]);
+    ensure!(fraction.is_err_and(|error| format!("{error:#}").contains("min_health_percent")));
     let query = json!({ "Name": "q", "Service": { "Service": "web", "Namespace": "team" } });
     ask(server, "POST", "/v1/query", &query.to_string(), MANAGEMENT)?;
     for n in 1..=3 {
@@ -53,7 +67,10 @@ fn lookups_return_failing_instances_while_the_service_is_below_its_minimum() -> 
     wait_returned(server, &[1, 2, 3])?;
 
     ensure!(
-        column(&get(client, "/v1/health/service/web?ns=team&passing")?, "/Service/ID") == json!(["web3"])
+        column(
+            &get(client, "/v1/health/service/web?ns=team&passing&filter=Service.MinHealthPercent==50")?,
+            "/Service/ID"
+        ) == json!(["web3"])
     );
     let below = "/v1/internal/ui/below-minimum?ns=team";
     ensure!(get(client, below)? == json!([{ "Service": "web", "Healthy": 1, "Counted": 3 }]));

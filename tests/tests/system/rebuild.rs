@@ -158,6 +158,7 @@ fn deletions_of_another_primary_wait_for_its_backup_or_an_operator() -> Result<(
     let accept =
         |node, domain| run(cluster.node(node)?, "", &["operator", "federation", "-accept-primary", domain]);
     ensure!(accept("server1", &domain).is_err() && accept("server2", "dc1").is_err());
+    ensure!(accept("server2", "other.consul").is_err());
     accept("server2", &domain)?;
     wait_for_replica(&cluster, &["k2"], false)?;
     ensure!(!run(cluster.node("server2")?, "", &["operator", "format"])?.contains("ExpectedPrimary"));

@@ -45,6 +45,10 @@ pub enum Violation {
     WeightRange,
     #[error("MinHealthPercent must be between 0 and 100, not {0}")]
     MinHealthPercent(i64),
+    #[error(
+        "MinHealthPercent cannot be set for a sidecar proxy: set OutlierDetection.MinHealthPercent in the service-resolver entry"
+    )]
+    ProxyMinHealthPercent,
     #[error("Node metadata cannot contain more than {METADATA_PAIRS_MAX} key/value pairs")]
     MetadataPairs,
     #[error("Couldn't load metadata pair ('{key}', '{value}'): {reason}")]

@@ -9,7 +9,7 @@ use crate::{
     tenancies::TenancyReplicator,
 };
 use rand::Rng;
-use rpc::{Datacenters, Follower, Pace, Reader, Update, Writer};
+use rpc::{Datacenters, Follower, Pace, Reader, Writer};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -25,8 +25,6 @@ use types::{
 
 /// Wait time of blocking queries to the primary. A longer wait saves nothing and delays detecting a dead connection.
 const REPLICATION_WAIT: Duration = Duration::from_secs(30);
-/// Interval between full comparisons with the primary's data, which repair any divergence after a snapshot restore.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval at which the local gateways are compared with the published state, even without a change.
 const PUBLISH_WAIT: Duration = Duration::from_secs(15);
 /// Backoff and rate limit of the blocking queries. Each task overrides `wait`.
@@ -164,12 +162,8 @@ impl Duties {
 
     async fn replicate(&self, kind: Kind, tenancies: &TenancyReplicator) {
         let mut primary = self.follower(kind.query(), Some(&self.settings.primary), REPLICATION_WAIT);
-        let (status, mut compared) = (&self.deps.status, Instant::now());
+        let status = &self.deps.status;
         loop {
-            if compared.elapsed() >= COMPARE_INTERVAL {
-                primary.restart();
-                compared = Instant::now();
-            }
             match self.replicate_once(kind, &mut primary, tenancies).await {
                 Ok(index) => {
                     if status.succeeded(kind, index) {
@@ -195,19 +189,15 @@ impl Duties {
         primary: &mut Follower,
         tenancies: &TenancyReplicator,
     ) -> Result<u64, RequestError> {
-        let Update { response, changed } = primary.next(&*self.deps.query).await.map_err(|error| match error {
+        let response = primary.next(&*self.deps.query).await.map_err(|error| match error {
             // An older server answers `Malformed` to a query that it cannot decode.
             RequestError::Malformed(_) if kind == Kind::Tenancies => RequestError::Refused(Str::new_static(
                 "the primary datacenter runs a release that does not replicate partitions and namespaces: upgrade its servers",
             )),
             other => other,
         })?;
-        if changed {
-            // A failure may leave the changes partly applied, so the next round does a full comparison.
-            self.apply_remote(kind, &response.result, tenancies)
-                .await
-                .inspect_err(|_error| primary.failed())?;
-        }
+        // Compare also at an unchanged index, which a restore into new servers can reuse.
+        self.apply_remote(kind, &response.result, tenancies).await.inspect_err(|_error| primary.failed())?;
         Ok(response.meta.index)
     }
 
@@ -245,7 +235,7 @@ impl Duties {
                 // Attempt to publish the gateways even if they are unchanged, because the previous write may not have been replicated back
                 // from the primary.
                 Ok(update) => {
-                    let done = self.publish_once(update.response, &mut sent).await;
+                    let done = self.publish_once(update, &mut sent).await;
                     done.inspect_err(|_error| gateways.failed())
                 }
                 Err(error) => Err(error),

@@ -21,7 +21,7 @@ pub fn follow(dialer: Arc<Dialer>, query: Arc<dyn Reader>, tasks: &Tasks) {
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
         let mut follower = Follower::new(Query::FederationStates, options, PACE, 0);
         while let Some(update) = shutdown.race(follower.next(&*query)).await {
-            let states = match update.map(|update| update.response.result) {
+            let states = match update.map(|update| update.result) {
                 Ok(QueryResult::FederationStates(states)) => states,
                 Ok(_) => Vec::new(),
                 Err(error) => {

@@ -1,7 +1,7 @@
 //! Expiry of sessions and keys with a TTL.
 
 use crate::duties::BATCH_MAX;
-use rpc::{Follower, Pace, Reader, Renewals, Update, Writer};
+use rpc::{Follower, Pace, Reader, Renewals, Writer};
 use runtime::WallClock;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use types::{
     RequestError, SecretToken, Str, Tenancy,
     command::Command,
-    query::{Consistency, Deadlines, Query, QueryOptions, QueryResult},
+    query::{Consistency, Deadlines, Query, QueryOptions, QueryResponse, QueryResult},
 };
 
 /// Number of upcoming key expirations fetched per query.
@@ -111,7 +111,7 @@ impl Expiry<'_> {
         let mut list = Follower::new(Query::Deadlines { keys_max: KEYS_MAX }, options, PACE, 0);
         let mut update = list.next(self.query).await?;
         loop {
-            let QueryResult::Deadlines(deadlines) = update.response.result else {
+            let QueryResult::Deadlines(deadlines) = update.result else {
                 return Err(RequestError::Malformed("deadlines expected".into()));
             };
             timers.sync(&deadlines, Instant::now());
@@ -133,7 +133,7 @@ impl Expiry<'_> {
         list: &mut Follower,
         timers: &mut Timers,
         deadlines: &Deadlines,
-    ) -> Result<Option<Update>, RequestError> {
+    ) -> Result<Option<QueryResponse>, RequestError> {
         let changed = list.next(self.query);
         tokio::pin!(changed);
         let mut checkpoint = deadlines.keys.first().map(|_| Instant::now() + CHECKPOINT);

@@ -19,16 +19,6 @@ pub struct Follower {
     due: Option<Instant>,
 }
 
-/// A response from a [`Follower`].
-#[derive(Clone, PartialEq, Debug)]
-pub struct Update {
-    /// The full response, even if it is unchanged.
-    pub response: QueryResponse,
-    /// Whether the index changed. If `false`, the result may still differ, because a change in the token's permissions leaves the index as
-    /// it is.
-    pub changed: bool,
-}
-
 impl Follower {
     /// Creates a follower. The index and wait in `options` are ignored, and `seed` drives the backoff jitter.
     pub fn new(query: Query, mut options: QueryOptions, pace: Pace, seed: u64) -> Self {
@@ -42,11 +32,12 @@ impl Follower {
         Self { poller: self.poller.resume(index), ..self }
     }
 
-    /// Returns the next response, after any pending delay. Cancel safe: the index advances only when a response is returned.
+    /// Returns the next response, after any pending delay. Its rows may be new although its index is not, after a restore or a change of
+    /// the token's permissions. Cancel safe: the index advances only when a response is returned.
     ///
     /// # Errors
-    /// The query failed. Call again to retry; the next response counts as changed.
-    pub async fn next(&mut self, reader: &dyn ports::Reader) -> Result<Update, RequestError> {
+    /// The query failed. Call again to retry; the next query does not block.
+    pub async fn next(&mut self, reader: &dyn ports::Reader) -> Result<QueryResponse, RequestError> {
         if let Some(due) = self.due {
             tokio::time::sleep_until(due).await;
         }
@@ -55,15 +46,12 @@ impl Follower {
         reader.will_follow(&self.query, &options);
         let result = reader.query(self.query.clone(), options).await;
         let now = Instant::now();
-        let (update, pause) = match result {
-            Ok(response) => {
-                let step = self.poller.answered(response.meta.index, now - started);
-                (Ok(Update { response, changed: step.changed }), step.pause)
-            }
-            Err(error) => (Err(error), self.poller.failed()),
+        let pause = match &result {
+            Ok(response) => self.poller.answered(response.meta.index, now - started).pause,
+            Err(_) => self.poller.failed(),
         };
         self.due = (!pause.is_zero()).then(|| now + pause);
-        update
+        result
     }
 
     /// Records that processing the last response failed, so that it is fetched again after a backoff.
@@ -71,7 +59,7 @@ impl Follower {
         self.due = Some(Instant::now() + self.poller.failed());
     }
 
-    /// Makes the next query non-blocking, and treats its result as a change.
+    /// Makes the next query non-blocking.
     pub fn restart(&mut self) {
         self.poller.restart();
     }
@@ -93,18 +81,9 @@ mod tests {
         let mut follower = Follower::new(Query::CaRoots, QueryOptions::default(), pace, 1);
         let mut updates = Vec::new();
         for _ in 0..7 {
-            updates.push(follower.next(&script).await.map(|t| (t.response.meta.index, t.changed)).ok());
+            updates.push(follower.next(&script).await.map(|response| response.meta.index).ok());
         }
-        let seen = [
-            Some((7, true)),
-            Some((7, false)),
-            None,
-            None,
-            Some((7, true)),
-            Some((3, true)),
-            Some((9, true)),
-        ];
-        assert_eq!(updates, seen);
+        assert_eq!(updates, [Some(7), Some(7), None, None, Some(7), Some(3), Some(9)]);
         let requests = script.asked();
         assert_eq!(requests.iter().map(|(_, after)| *after).collect::<Vec<_>>(), [0, 7, 7, 0, 0, 7, 3]);
         let times: Vec<u64> = requests.iter().map(|(at, _)| at.as_secs()).collect();

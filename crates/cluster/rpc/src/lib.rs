@@ -57,7 +57,7 @@ pub use catalog::snapshot::Verifier as SnapshotVerifier;
 pub use changes_meter::ChangesMeter;
 pub use consensus::{Consensus, Leadership};
 pub use datacenters::Datacenters;
-pub use follower::{Follower, Update};
+pub use follower::Follower;
 pub use hub::ViewHub;
 pub use limits::RateLimits;
 pub use poll::{Pace, Poller};

@@ -43,8 +43,10 @@ async fn postpone_below_minimum(inner: &Inner) {
                 tracing::warn!(service = %name, %error, "not deregistering critical instances, because the service may be below min_health_percent");
             }
         }
-        let mut registry = inner.registry.lock();
-        instances.iter().for_each(|key| registry.postpone_deregistration(key, inner.now_ms()));
+        // The service may stay below its minimum until just before the next scan.
+        let (mut registry, until_ms) =
+            (inner.registry.lock(), inner.now_ms() + SCAN_INTERVAL.as_secs() * 1000);
+        instances.iter().for_each(|key| registry.postpone_deregistration(key, until_ms));
     }
 }
 

@@ -177,7 +177,7 @@ impl AgentCache {
                 let mut entries = entries.lock();
                 // Do not update the cache after being stopped, because the key may belong to a newer entry by now.
                 if !stop.is_triggered() {
-                    entries.update(&key, answer.map(|update| update.response.result));
+                    entries.update(&key, answer.map(|update| update.result));
                 }
             }
         });

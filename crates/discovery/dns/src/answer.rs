@@ -123,7 +123,9 @@ fn draft<'a>(
     let node_ttl = seconds(ctx.config.node_ttl);
     let lowered = lowered.map_or(NameRef::Question, NameRef::whole);
     match source {
-        Source::Failure | Source::View(View::Failed | View::Undecided(_)) => draft.rcode = rcode::SERVFAIL,
+        Source::Failure | Source::View(View::Failed | View::Undecided { .. }) => {
+            draft.rcode = rcode::SERVFAIL;
+        }
         Source::Plan(Plan::NotImplemented) => draft.rcode = rcode::NOTIMP,
         Source::Plan(Plan::Refused) => {
             draft.rcode = rcode::REFUSED;

@@ -52,14 +52,31 @@ pub struct Lookup {
     is_non_terminal: bool,
     /// The tag that instances must have, if the query reads those without it too.
     pub(crate) only_tag: Option<Str>,
+    minimum: MinimumStage,
+}
+
+/// How a lookup in a sameness group relates to the minimum of healthy instances.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum MinimumStage {
+    Unrelated,
+    /// If the group has no healthy instance, the minimum of the local service decides.
+    Pending,
+    /// The group has chosen this service, so the response also depends on its other members.
+    AfterGroup,
 }
 
 impl Lookup {
     /// What to look up next, if `view` is not the last word.
     pub fn next(&self, view: &View, config: &DnsConfig) -> Option<Self> {
-        match view {
-            View::NotFound => self.failover(config),
-            View::Undecided(tenancy) => self.whole_service(tenancy),
+        match (view, &self.query) {
+            (View::NotFound, Query::GroupHealth(group)) if self.minimum == MinimumStage::Pending => {
+                self.whole_service(&group.tenancy)
+            }
+            (View::NotFound, _) => self.failover(config),
+            (View::Undecided { has_healthy: false, .. }, _) if self.fails_over => {
+                Some(Self { minimum: MinimumStage::Pending, ..self.failover(config)? })
+            }
+            (View::Undecided { owner, .. }, _) => self.whole_service(owner),
             _ => None,
         }
     }
@@ -74,12 +91,15 @@ impl Lookup {
     }
 
     fn whole_service(&self, owner: &Tenancy) -> Option<Self> {
-        let mut query = match &self.query {
-            Query::GroupHealth(group) => group.at(owner.clone(), PeerName::default()),
-            other => other.clone(),
+        let (mut query, minimum) = match &self.query {
+            Query::GroupHealth(group) => {
+                (group.at(owner.clone(), PeerName::default()), MinimumStage::AfterGroup)
+            }
+            other => (other.clone(), self.minimum),
         };
-        let Query::ServiceHealth { tags, .. } = &mut query else { return None };
-        Some(Self { only_tag: tags.pop(), query, fails_over: false, ..self.clone() })
+        let Query::ServiceHealth { tags, passing_only, .. } = &mut query else { return None };
+        *passing_only = false;
+        Some(Self { only_tag: tags.pop(), query, fails_over: false, minimum, ..self.clone() })
     }
 
     /// What to look up when this finds no healthy instance.
@@ -124,11 +144,12 @@ impl Lookup {
     /// Whether the response depends only on this lookup's rows, and not on those of the lookups before it.
     pub fn is_conclusive(&self) -> bool {
         !matches!(self.kind, LookupKind::NonTerminal | LookupKind::TagSuffix(_))
+            && self.minimum != MinimumStage::AfterGroup
     }
 
     /// Whether the name is an empty non-terminal if this finds nothing.
     pub(crate) fn ends_in_non_terminal(&self, config: &DnsConfig) -> bool {
-        self.is_non_terminal && self.failover(config).is_none()
+        self.is_non_terminal && self.next(&View::NotFound, config).is_none()
     }
 }
 
@@ -548,5 +569,6 @@ fn lookup(kind: LookupKind, query: Query, datacenter: Option<&Str>, zone: &Zone,
         fails_over: false,
         is_non_terminal: false,
         only_tag: None,
+        minimum: MinimumStage::Unrelated,
     }))
 }

@@ -457,8 +457,9 @@ fn a_non_terminal_has_the_soa_of_its_own_domain() {
 }
 
 /// The ports that a lookup returns. Instance `n` has port `n`, the tag `t{n}`, the minimum 50 and the n-th status.
-fn ports_with_minimum(name: &str, statuses: &[&str]) -> Vec<u16> {
+fn ports_with_minimum(name: &str, statuses: &[&str], only_passing: bool) -> Vec<u16> {
     let Plan::Lookup(mut lookup) = planned(name, A) else { panic!("no lookup") };
+    let config = DnsConfig { only_passing, ..config() };
     let instance = |(status, port): (&&str, i64)| {
         let mut row = row(&format!("n{port}"), "10.0.0.1", "", port, status);
         let service = Arc::make_mut(&mut row.service);
@@ -473,8 +474,11 @@ fn ports_with_minimum(name: &str, statuses: &[&str]) -> Vec<u16> {
         };
         let mut rows: Vec<_> = statuses.iter().zip(0..).map(instance).collect();
         rows.retain(|row| tags.iter().all(|tag| *tag == format!("t{}", row.service.port).as_str()));
-        let view = View::new(&lookup, Ok(QueryResult::ServiceHealth(rows)), &zone(), &config());
-        match (lookup.next(&view, &config()), view) {
+        if matches!(&lookup.query, Query::GroupHealth(group) if group.passing_only) {
+            rows.retain(|row| row.checks.iter().all(|check| check.status == "passing"));
+        }
+        let view = View::new(&lookup, Ok(QueryResult::ServiceHealth(rows)), &zone(), &config);
+        match (lookup.next(&view, &config), view) {
             (Some(next), _) => *lookup = next,
             (None, View::Service(found)) => return found.instances.iter().map(|i| i.port).collect(),
             (None, View::NotFound) => return Vec::new(),
@@ -485,8 +489,11 @@ fn ports_with_minimum(name: &str, statuses: &[&str]) -> Vec<u16> {
 
 #[test]
 fn the_whole_service_decides_whether_a_minimum_acts() {
-    for suffix in ["service.consul", "service.dc2.consul"] {
-        let ports = |name: &str, statuses| ports_with_minimum(&format!("{name}.{suffix}"), statuses);
+    for (suffix, only_passing) in
+        [("service.consul", false), ("service.consul", true), ("service.dc2.consul", false)]
+    {
+        let ports =
+            |name: &str, statuses| ports_with_minimum(&format!("{name}.{suffix}"), statuses, only_passing);
         assert_eq!(ports("web", &["passing", "critical"]), [0]);
         assert_eq!(ports("t1.web", &["passing", "critical"]), [0_u16; 0]);
         assert_eq!(ports("web", &["passing", "critical", "critical"]), [0, 1, 2]);

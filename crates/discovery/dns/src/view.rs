@@ -32,8 +32,13 @@ pub enum View {
     NonTerminal,
     /// It could not be asked: `SERVFAIL`.
     Failed,
-    /// An instance with the tag may be returned despite its checks, depending on the whole service in this tenancy.
-    Undecided(Tenancy),
+    /// An instance may be returned despite its checks, depending on the whole service and on the sameness group.
+    Undecided {
+        /// The service's partition and namespace.
+        owner: Tenancy,
+        /// Whether a healthy instance was found too.
+        has_healthy: bool,
+    },
     /// A node.
     Node(Box<NodeView>),
     /// At least one instance that is healthy, or that a minimum keeps.
@@ -267,10 +272,13 @@ impl View {
                 _ => {}
             }
         }
-        // A healthy member of the sameness group comes first. If there is none, the group's lookup returns these rows again.
-        if let Some((row, ..)) = failing.first().filter(|_| !(returned.is_empty() && lookup.fails_over)) {
-            if lookup.reads_by_tag() {
-                return Self::Undecided(row.service.tenancy.clone());
+        if let Some((row, ..)) = failing.first() {
+            // A healthy member of the sameness group comes first.
+            if lookup.reads_by_tag() || (returned.is_empty() && lookup.fails_over) {
+                return Self::Undecided {
+                    owner: row.service.tenancy.clone(),
+                    has_healthy: !returned.is_empty(),
+                };
             }
             let share = Share::of(rows);
             returned.extend(failing.into_iter().filter(|(row, ..)| share.keeps(row)));

@@ -353,11 +353,11 @@ impl Registry {
         out
     }
 
-    /// Restarts the time after which the critical checks of `service` deregister it.
-    pub fn postpone_deregistration(&mut self, service: &Key, now_ms: u64) {
+    /// Counts the time after which the critical checks of `service` deregister it from `from_ms`.
+    pub fn postpone_deregistration(&mut self, service: &Key, from_ms: u64) {
         for key in self.checks_of(service) {
             if let Some(since) = self.checks.get_mut(&key).and_then(|c| c.critical_since_ms.as_mut()) {
-                *since = now_ms;
+                *since = from_ms;
             }
         }
     }

@@ -105,6 +105,7 @@ selectable!(ServiceNode {
     "ServiceSocketPath" Text => |s| View::Text(&s.service.socket_path);
     "ServiceWeights" Struct(Weights::schema) => |s| View::Struct(&s.service.weights);
     "ServiceEnableTagOverride" Boolean => |s| View::Boolean(s.service.enable_tag_override);
+    "ServiceMinHealthPercent" Integer => |s| View::Integer(s.service.min_health_percent);
     "ServiceProxy" Struct(ServiceProxy::schema) => |s| View::Struct(proxy(&s.service));
     "ServiceConnect" Struct(ServiceConnect::schema) => |s| View::Struct(&s.service.connect);
     "PeerName" Text => |s| View::Text(s.service.peer.as_str());
@@ -124,6 +125,7 @@ selectable!(NodeService {
     "SocketPath" Text => |s| View::Text(&s.socket_path);
     "Weights" Struct(Weights::schema) => |s| View::Struct(&s.weights);
     "EnableTagOverride" Boolean => |s| View::Boolean(s.enable_tag_override);
+    "MinHealthPercent" Integer => |s| View::Integer(s.min_health_percent);
     "Proxy" Struct(ServiceProxy::schema) => |s| View::Struct(proxy(s));
     "Connect" Struct(ServiceConnect::schema) => |s| View::Struct(&s.connect);
     "PeerName" Text => |s| View::Text(s.peer.as_str());

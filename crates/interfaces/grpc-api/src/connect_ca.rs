@@ -100,7 +100,7 @@ impl Source for Roots {
     async fn next(&mut self, context: &Context) -> Result<WatchRootsResponse, Status> {
         loop {
             let update = self.0.next(&context.rpc.as_server()).await.map_err(status)?;
-            let QueryResult::CaRoots(ca) = update.response.result else { return Err(unexpected()) };
+            let QueryResult::CaRoots(ca) = update.result else { return Err(unexpected()) };
             // There is no root until the first leader has initialised the CA.
             if !ca.roots.is_empty() {
                 return Ok(WatchRootsResponse {

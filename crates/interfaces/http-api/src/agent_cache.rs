@@ -11,7 +11,7 @@ use crate::{
 };
 use ahash::RandomState;
 use parking_lot::Mutex;
-use rpc::{Follower, Pace, Reader, Update};
+use rpc::{Follower, Pace, Reader};
 use runtime::Shutdown;
 use std::{sync::Arc, time::Duration};
 use table::{Entries, Entry, Filled};
@@ -156,7 +156,7 @@ async fn keep_current(
         match told {
             _ if entry.used.lock().elapsed() > UNUSED_MAX => entries.lock().remove(&entry),
             // Also at the same index, because the token's permissions may have changed.
-            Ok(Update { response, .. }) => entries.lock().update(&entry, Arc::new(response)),
+            Ok(response) => entries.lock().update(&entry, Arc::new(response)),
             Err(error) if denies(&error) => entries.lock().remove(&entry),
             Err(_servers) => {
                 entry.current.send_if_modified(|filled| {

@@ -23,7 +23,11 @@ use bytes::Bytes;
 use http::StatusCode;
 use overload::current;
 use rpc::{Pace, Poller};
-use std::{sync::Arc, time::Duration};
+use std::{
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{sync::mpsc, time::Instant};
 use types::{
     SecretToken, Str, Tenancy,
@@ -221,6 +225,12 @@ async fn stream_changes(server: &Shared, mut plan: Read, mut query: ChangesQuery
 
 async fn stream_results(server: &Arc<Shared>, mut plan: Read, events: &Events) {
     let mut last_sent = plan.options.min_index;
+    // A restore into new servers can give other rows the same index.
+    let (hasher, mut last_hash) = (BuildHasherDefault::<DefaultHasher>::new(), None);
+    let mut is_known = |body: &Bytes| {
+        let hash = hasher.hash_one(body);
+        last_hash.replace(hash).is_none_or(|last| last == hash)
+    };
     let mut poller = paced(&mut plan);
     loop {
         plan.options.min_index = poller.after();
@@ -233,7 +243,7 @@ async fn stream_results(server: &Arc<Shared>, mut plan: Read, events: &Events) {
         let failed = !(reply.status.is_success() || reply.status == StatusCode::NOT_FOUND);
         let event = match &reply.body {
             ReplyBody::Bytes(body) if failed => error_event(reply.status, body),
-            ReplyBody::Bytes(_) if index == last_sent => Bytes::from_static(b":\n\n"),
+            ReplyBody::Bytes(body) if is_known(body) && index == last_sent => Bytes::from_static(b":\n\n"),
             ReplyBody::Bytes(body) => change_event(index, reply.status, body),
             ReplyBody::Stream(_) | ReplyBody::Whole(_) => return,
         };

@@ -137,7 +137,7 @@ async fn sync_once(
     roots: &mut Follower,
 ) -> Result<(), RequestError> {
     let update = roots.next(query).await.map_err(|error| authority.primary_error(error))?;
-    let QueryResult::CaRoots(primary) = update.response.result else {
+    let QueryResult::CaRoots(primary) = update.result else {
         roots.failed();
         return Err(RequestError::Malformed("roots expected".into()));
     };

@@ -327,7 +327,7 @@ impl Leaves {
         let seed = self.rng.lock().random();
         let mut roots = Follower::new(Query::CaRoots, QueryOptions::default(), ROOTS, seed);
         while let Some(update) = stop.race(roots.next(&*self.deps.query)).await {
-            match update.map(|update| update.response.result) {
+            match update.map(|update| update.result) {
                 Ok(QueryResult::CaRoots(roots)) => {
                     if let Some(active) = roots.roots.into_iter().find(|r| r.active) {
                         let id = active.signing_key_id;

@@ -58,7 +58,7 @@ pub fn definition(d: &ServiceDefinition) -> Result<(), Violations> {
     let mut out = Vec::new();
     subject.check(&mut out);
     if let Some(sidecar) = &d.sidecar {
-        out.extend(min_health_percent(sidecar.min_health_percent).err());
+        out.extend((sidecar.min_health_percent != 0).then_some(Violation::ProxyMinHealthPercent));
         if !sidecar.id.is_empty() {
             out.push(Violation::SidecarId);
         }
@@ -90,6 +90,10 @@ impl Subject<'_> {
     }
 
     fn check_proxy(&self, listens: bool, out: &mut Vec<Violation>) {
+        // Its checks cannot tell an application that fails from one in maintenance.
+        if self.min_health_percent != 0 {
+            out.push(Violation::ProxyMinHealthPercent);
+        }
         let destination = self.proxy.map_or("", |p| p.destination_service_name.trim());
         if destination.is_empty() {
             out.push(Violation::ProxyDestinationMissing);

@@ -83,8 +83,8 @@ impl Pools {
             self.observe_default().await;
             let applied = self.apply(&target).await;
             tokio::select! {
-                update = follower.next(&state) => match update.map(|u| (u.changed, u.response.result)) {
-                    Ok((true, QueryResult::PartitionDetails(partitions))) => {
+                update = follower.next(&state) => match update.map(|response| response.result) {
+                    Ok(QueryResult::PartitionDetails(partitions)) if wanted(&partitions) != target => {
                         target = wanted(&partitions);
                         for p in partitions.iter().filter(|p| !p.disable_gossip && target.get(&p.row.name) == Some(&None)) {
                             tracing::error!(partition = %p.row.name, "no gossip pool for this partition: the limit is {POOLS_MAX} pools; set DisableGossip on partitions without client agents");

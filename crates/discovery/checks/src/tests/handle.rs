@@ -118,7 +118,7 @@ async fn removal_waits_while_the_service_is_or_may_be_below_its_minimum() {
     let mut d = ServiceDefinition { min_health_percent: 50, ..web() };
     d.checks[0].deregister_critical_service_after = Duration::from_secs(90);
     put(&a, d).await;
-    for (is_below, is_down, seconds) in [(true, false, 301), (false, true, 300), (false, false, 85)] {
+    for (is_below, is_down, seconds) in [(true, false, 301), (false, true, 300), (false, false, 115)] {
         {
             let mut servers = a.servers.0.lock();
             (servers.is_below_minimum, servers.down) = (is_below, is_down);

@@ -16,6 +16,7 @@ pub(super) fn for_scalar(kind: Kind, got: &Data) -> &'static str {
         (_, Data::List(_) | Data::Object(_)) => "write a single value",
         (Kind::Bool, _) => "write true or false, without quotes",
         (Kind::Text, _) => "put the value in quotes",
+        (Kind::Whole, _) => "write a whole number, without quotes",
         _ => "write a number, without quotes",
     }
 }

@@ -16,7 +16,7 @@ impl Decoder {
             return None;
         }
         match kind {
-            Kind::Bool | Kind::Int | Kind::Uint | Kind::Float | Kind::Text | Kind::Duration => {
+            Kind::Bool | Kind::Int | Kind::Uint | Kind::Whole | Kind::Float | Kind::Text | Kind::Duration => {
                 self.scalar(node, path, kind)
             }
             Kind::TextList => self.list(node, path, |d, item, at| d.scalar(item, at, Kind::Text)),
@@ -42,8 +42,9 @@ impl Decoder {
         match (kind, &unwrap_single(node).data) {
             (_, Data::Null) => None,
             (Kind::Bool, Data::Bool(b)) => Some(Value::Bool(*b)),
-            (Kind::Int, Data::Int(n)) => Some(Value::Int(*n)),
+            (Kind::Int | Kind::Whole, Data::Int(n)) => Some(Value::Int(*n)),
             (Kind::Int, Data::Float(v)) => Some(Value::Int(truncate(*v))),
+            (Kind::Whole, Data::Float(v)) if v.fract() == 0.0 => Some(Value::Int(truncate(*v))),
             (Kind::Uint, Data::Int(n)) if *n >= 0 => Some(Value::Int(*n)),
             (Kind::Uint, Data::Float(v)) if *v >= 0.0 => Some(Value::Int((*v).min(i64::MAX as f64) as i64)),
             (Kind::Uint, Data::Int(n)) => self.overflow(path, node, &n.to_string()),
@@ -127,7 +128,7 @@ impl Decoder {
 fn expected(kind: Kind) -> &'static str {
     match kind {
         Kind::Bool => "bool",
-        Kind::Int => "int",
+        Kind::Int | Kind::Whole => "int",
         Kind::Uint => "uint",
         Kind::Float => "number",
         _ => "string",

@@ -20,6 +20,8 @@ pub enum Kind {
     Int,
     /// Integer that may not be negative.
     Uint,
+    /// Integer of which a fraction is refused, instead of being cut off as in Consul.
+    Whole,
     /// Number.
     Float,
     /// Text.

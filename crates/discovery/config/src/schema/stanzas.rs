@@ -319,7 +319,7 @@ pub static SERVICE: [Field; 21] = [
     key("kind", Text),
     key("locality", Stanza(LOCALITY)),
     key("meta", TextMap),
-    key("min_health_percent", Int),
+    key("min_health_percent", Whole),
     key("name", Text),
     key("namespace", Text),
     key("partition", Text),

@@ -126,7 +126,7 @@ fn schema_keys() -> BTreeMap<String, Found> {
 fn kind(kind: Kind) -> &'static str {
     match kind {
         Kind::Bool => "boolean",
-        Kind::Int | Kind::Uint => "integer",
+        Kind::Int | Kind::Uint | Kind::Whole => "integer",
         Kind::Float => "number",
         Kind::Text => "string",
         Kind::Duration => "duration",

@@ -61,7 +61,7 @@ impl Defaults {
                     () = sender.closed() => return,
                     result = follower.next(&*port) => result,
                 };
-                let rows = match result.map(|update| update.response.result) {
+                let rows = match result.map(|update| update.result) {
                     Ok(QueryResult::ConfigEntries(rows)) => rows,
                     Err(RequestError::PermissionDenied(_)) => Vec::new(),
                     _ => continue,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use types::{
     command::Command,
     primary::PrimaryCommand,
-    query::{Query, QueryResponse, QueryResult},
+    query::{Query, QueryOptions, QueryResponse, QueryResult},
 };
 
 /// `/v1/operator/federation`: a server's view of the other datacenters. Not in Consul.
@@ -59,9 +59,26 @@ pub(crate) fn accept_primary<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<
         if domain.is_empty() {
             return Err(HttpError::bad_request("Missing trust-domain"));
         }
+        if let Some(found) =
+            primary_trust_domain(ctx).await.filter(|found| !found.eq_ignore_ascii_case(domain))
+        {
+            return Err(HttpError::bad_request(format!("The primary has another trust domain: {found}")));
+        }
         let command = Command::Primary(PrimaryCommand::Accept(types::Str::new(domain)));
         configure(ctx, command).await.map(|_| Reply::bool(true))
     })
+}
+
+/// `None` if the primary cannot be asked, or has no CA yet.
+async fn primary_trust_domain(ctx: &Ctx<'_>) -> Option<types::Str> {
+    let view = ctx.agent().federation(ctx.datacenter().as_deref(), true, ctx.token()).await.ok()?;
+    // Without a token, because a new primary does not know the caller's.
+    let options = QueryOptions { datacenter: Some(view.primary.as_str().into()), ..QueryOptions::default() };
+    let QueryResult::CaRoots(roots) = ctx.server.query.query(Query::CaRoots, options).await.ok()?.result
+    else {
+        return None;
+    };
+    Some(roots.trust_domain).filter(|domain| !domain.is_empty())
 }
 
 pub(crate) fn states(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
