@@ -45,6 +45,8 @@ counters! {
     suspicions_raised,
     /// Suspicions about this member that it refuted.
     suspicions_refuted,
+    /// New identities that this member took, because the pool held it to have failed or left.
+    rejoins,
     /// Members that this member has marked as failed.
     members_failed,
     /// User events seen for the first time.

@@ -466,6 +466,7 @@ impl Core {
 
     /// Switches this member to its new identity after a rejoin, and gossips its name and tags again under that identity.
     fn rejoined(&mut self, now: Duration) {
+        self.counters.rejoins += 1;
         let id = self.id();
         self.sink.incarnation = 0;
         self.roster.renamed(id, now);

@@ -183,10 +183,13 @@ impl Net {
     }
 
     /// Whether gossip can pass both ways between two hosts, if they run.
+    /// Lost datagrams are no obstacle while streams work.
     pub fn passes_gossip(&self, a: IpAddr, b: IpAddr) -> bool {
         let s = self.state.lock();
         let is_open = |link| !s.cut.contains(&link) && !s.without_gossip.contains(&link);
-        is_open((a, b)) && is_open((b, a)) && s.are_running(a, b)
+        let lacks_streams =
+            [a, b].iter().any(|ip| s.hosts.get(ip).is_some_and(|host| host.lacks_descriptors));
+        is_open((a, b)) && is_open((b, a)) && s.are_running(a, b) && !(lacks_streams && s.loss > 0.0)
     }
 
     /// Pauses or resumes a host. A paused host's traffic is held.

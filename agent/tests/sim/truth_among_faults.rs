@@ -1,7 +1,7 @@
 //! Checks the invariants of `truth.rs` under the faults of `nemesis.rs`, reloads, and losses of single ports.
 //!
 //! No script says what works at which time, so each step observes it. A host is *connected* while a write through it succeeds, and
-//! *reachable* while gossip can pass between it and most hosts, as well as most servers.
+//! *reachable* while gossip can pass between it and most hosts, most servers and most voters.
 
 use crate::{
     check::Mark,
@@ -39,6 +39,9 @@ const SETTLE: Duration = Duration::from_secs(15);
 /// The same until it is listed again. Gossip retries a failed member about every 30 s.
 const RETURN_BOUND: Duration = Duration::from_secs(75);
 
+/// How much longer a dead host may stay if no running agent remembers it.
+const FORGOTTEN_BOUND: Duration = Duration::from_secs(60);
+
 /// For how long something has been true without interruption.
 #[derive(Default)]
 struct Streak(Option<Instant>);
@@ -53,13 +56,14 @@ impl Streak {
     }
 }
 
+/// How and when a client fails. It never recovers.
+type Fate = Option<(Failure, Instant)>;
+
 /// A client with its instance and its lock.
 struct Subject {
     at: usize,
-    /// How and when it fails. It never recovers.
-    fate: Option<(Failure, Instant)>,
-    has_failed: bool,
-    /// The run of its agent that has the instance.
+    fate: Fate,
+    /// The run of its agent that was last seen.
     agent: Option<Arc<Agent>>,
     connected: Streak,
     /// It is reachable and connected.
@@ -86,56 +90,77 @@ fn is_reachable(world: &World, at: usize) -> bool {
         2 * reached.count() > hosts.len()
     };
     let is_leaving = world.host(at, |host| host.operator.try_lock().is_err());
-    !is_leaving && reaches_most(world.all()) && reaches_most(world.servers(PRIMARY))
+    let voters = world.leader(PRIMARY).map(|leader| {
+        let is_voter = |at: &usize| {
+            leader.membership().get(world.host(*at, |host| host.id)).is_some_and(|server| server.voter)
+        };
+        world.servers(PRIMARY).into_iter().filter(is_voter).collect()
+    });
+    !is_leaving
+        && reaches_most(world.all())
+        && reaches_most(world.servers(PRIMARY))
+        && voters.is_none_or(reaches_most)
+}
+
+fn is_same_run(a: Option<&Arc<Agent>>, b: Option<&Arc<Agent>>) -> bool {
+    a.zip(b).is_some_and(|(a, b)| Arc::ptr_eq(a, b))
+}
+
+fn failure(fate: Fate) -> Option<Failure> {
+    fate.filter(|(_, at)| Instant::now() >= *at).map(|(failure, _)| failure)
+}
+
+/// Does what the application on a host does. No other host, and no pause of the observer, delays it.
+async fn application(world: &World, at: usize, fate: Fate, reloads: bool) {
+    let (mut known, mut is_in_maintenance) = (world.agent(at), false);
+    loop {
+        sleep(STEP).await;
+        let Some(agent) = world.agent(at) else { continue };
+        let is_known = is_same_run(known.replace(agent.clone()).as_ref(), Some(&agent));
+        if reloads || !is_known {
+            reload(world, at).await;
+        }
+        is_in_maintenance &= is_known;
+        if failure(fate) == Some(Failure::Maintenance) && !is_in_maintenance {
+            is_in_maintenance =
+                agent.local().service_maintenance(SERVICE, true, "", world.token()).await.is_ok();
+        }
+        match failure(fate) {
+            _ if !is_same_run(world.agent(at).as_ref(), Some(&agent)) => {}
+            None | Some(Failure::Maintenance) => report(world, at, status::PASSING).await,
+            Some(Failure::FailingCheck) => report(world, at, status::CRITICAL).await,
+            Some(Failure::Death | Failure::Silence) => {}
+        }
+    }
 }
 
 impl Subject {
-    fn failure(&self) -> Option<Failure> {
-        self.fate.filter(|(_, at)| Instant::now() >= *at).map(|(failure, _)| failure)
-    }
-
-    /// Does what the application on this host does in one step, and observes the host's connections.
-    async fn act(&mut self, world: &World, reloads: bool) {
-        let (at, agent) = (self.at, world.agent(self.at));
-        let is_same_run = agent.as_ref().zip(self.agent.as_ref()).is_some_and(|(a, b)| Arc::ptr_eq(a, b));
-        let failure = self.failure();
-        let is_new_failure = failure.is_some() && !std::mem::replace(&mut self.has_failed, true);
-        if is_new_failure {
-            world.note(&format!("{failure:?} on {}", world.name(at)));
+    /// Observes the host's agent and its gossip.
+    fn look(&mut self, world: &World) {
+        let agent = world.agent(self.at);
+        if !is_same_run(agent.as_ref(), self.agent.as_ref()) {
+            self.connected.observe(false);
+        } else if is_reachable(world, self.at) {
+            return;
         }
-        let application = async {
-            if reloads || !is_same_run {
-                reload(world, at).await;
-            }
-            if let (Some(Failure::Maintenance), Some(agent)) = (failure, &agent)
-                && (is_new_failure || !is_same_run)
-            {
-                let _ = agent.local().service_maintenance(SERVICE, true, "", world.token()).await;
-            }
-            let is_still_running =
-                world.agent(at).zip(agent.as_ref()).is_some_and(|(a, b)| Arc::ptr_eq(&a, b));
-            match failure.filter(|_| is_still_running) {
-                None if is_still_running => report(world, at, status::PASSING).await,
-                Some(Failure::Maintenance) => report(world, at, status::PASSING).await,
-                Some(Failure::FailingCheck) => report(world, at, status::CRITICAL).await,
-                None | Some(Failure::Death | Failure::Silence) => {}
-            }
-        };
-        let (is_connected, ()) = tokio::join!(biased; writes(world, at), application);
-        let is_reachable = is_same_run && is_reachable(world, at);
-        self.connected.observe(is_connected && is_same_run && !is_new_failure);
-        self.in_order.observe(is_connected && is_reachable);
-        self.is_protected &= is_reachable;
-        self.agent = agent;
+        self.in_order.observe(false);
+        (self.is_protected, self.agent) = (false, agent);
     }
 
-    /// Describes a broken invariant. `quorum` is for how long the leader has committed writes.
-    fn violation(&self, state: &Store, name: &str, quorum: Duration) -> Option<&'static str> {
+    /// Observes whether a write through the host succeeds.
+    async fn probe(&mut self, world: &World) {
+        let is_connected = writes(world, self.at).await;
+        self.connected.observe(is_connected);
+        self.in_order.observe(is_connected);
+    }
+
+    /// Describes a broken invariant. `watched` is for how long the leader has been able to notice this host's death.
+    fn violation(&self, state: &Store, name: &str, watched: Duration) -> Option<&'static str> {
         let (is_listed, holds_lock) = (is_listed(state, name), holds_lock(state, name));
         let failed_for = self.fate.map_or(Duration::ZERO, |(_, at)| at.elapsed());
-        let is_unheard = |bound| is_listed && self.connected.length() > bound;
-        match self.failure() {
-            Some(Failure::Death) => (quorum.min(failed_for) > DEATH_BOUND && (is_listed || holds_lock))
+        let is_unheard = |bound| is_listed && self.connected.length().min(failed_for) > bound;
+        match failure(self.fate) {
+            Some(Failure::Death) => (watched.min(failed_for) > DEATH_BOUND && (is_listed || holds_lock))
                 .then_some("is dead, but is listed or has its lock"),
             _ if self.is_protected && !holds_lock => Some("is reachable, but has lost its lock"),
             Some(Failure::Silence) => is_unheard(TTL + RETRY_BOUND).then_some("is silent, but is listed"),
@@ -191,7 +216,6 @@ pub async fn observe(world: &Arc<World>, seed: RngSeed) {
     let subject = |&at: &usize| Subject {
         at,
         fate: fates.next(),
-        has_failed: false,
         agent: world.agent(at),
         connected: Streak::default(),
         in_order: Streak::default(),
@@ -226,11 +250,14 @@ pub async fn observe(world: &Arc<World>, seed: RngSeed) {
         world.crash(dying, HostState::Silent, &mut rng);
         std::future::pending::<()>().await;
     };
+    let applications =
+        join_all(subjects.iter().map(|subject| application(world, subject.at, subject.fate, reloads)));
     tokio::select! {
         biased;
         () = death => {}
         () = faults => {}
-        () = watch(world, &mut subjects, reloads) => return,
+        _ = applications => {}
+        () = watch(world, &mut subjects) => return,
     }
     if let Some(lost) = subjects.iter().find(|subject| subject.fate.is_none() && !subject.is_protected) {
         world.journal.fail(format!("{} has not recovered", world.name(lost.at)));
@@ -238,25 +265,39 @@ pub async fn observe(world: &Arc<World>, seed: RngSeed) {
 }
 
 /// Ends at the first failure of the run.
-async fn watch(world: &World, subjects: &mut [Subject], reloads: bool) {
+async fn watch(world: &World, subjects: &mut [Subject]) {
     let (mut quorum, mut restores) = (Streak::default(), None);
     while world.journal.failures().is_empty() {
         sleep(STEP).await;
-        let _running = world.load.read().await;
+        subjects.iter_mut().for_each(|subject| subject.look(world));
+        let Ok(_running) = world.load.try_read() else {
+            quorum.observe(false);
+            subjects.iter_mut().for_each(|subject| subject.connected.observe(false));
+            continue;
+        };
         let leading = world.leader(PRIMARY).map(|leader| leader.id().0 as usize - 1);
         let commits = async { if let Some(at) = leading { writes(world, at).await } else { false } };
-        let (commits, _) = tokio::join!(biased; commits, join_all(subjects.iter_mut().map(|subject| subject.act(world, reloads))));
+        let (commits, _) =
+            tokio::join!(biased; commits, join_all(subjects.iter_mut().map(|subject| subject.probe(world))));
         // A restore may undo what was written since its backup.
         let restored = world.journal.marks().get(&Mark::Restored).copied();
         let is_restored = std::mem::replace(&mut restores, restored) != restored;
         if is_restored {
             subjects.iter_mut().for_each(|subject| subject.connected.observe(false));
         }
-        quorum.observe(commits && !is_restored);
+        // `truth.rs` has the bound for a leader without gossip.
+        quorum.observe(commits && !is_restored && leading.is_some_and(|at| is_reachable(world, at)));
+        let members = leading.and_then(|at| world.agent(at)).map(|agent| agent.gossip().members());
         let Some(state) = current_state(world).await else { continue };
         for subject in subjects.iter_mut() {
             let name = world.name(subject.at);
-            if let Some(violation) = subject.violation(&state, &name, quorum.length()) {
+            let is_member =
+                members.iter().flat_map(|members| members.iter()).any(|member| member.name == name.as_str());
+            let watched =
+                quorum.length().saturating_sub(if is_member { Duration::ZERO } else { FORGOTTEN_BOUND });
+            subject.look(world);
+            if let Some(violation) = subject.violation(&state, &name, watched) {
+                world.note(&format!("{:?}", subject.fate.map(|(failure, at)| (failure, at.elapsed()))));
                 world.journal.fail(format!("{name} {violation}"));
             }
             let is_settled = subject.in_order.length() > SETTLE && is_listed(&state, &name);

@@ -159,7 +159,9 @@ impl Core {
             } else if expired {
                 // The suspicion has timed out, so declare the member dead. An overdue last-chance ping is skipped, because waiting for its
                 // ack would exceed the configured timeout.
-                self.update(now, &Member::new(id, incarnation, State::Down), true);
+                // A member that was cut off must not return with verdicts that nobody else has confirmed.
+                let is_confirmed = !self.is_unconfirmed(&id);
+                self.update(now, &Member::new(id, incarnation, State::Down), is_confirmed);
                 self.send_message(id, foca::Message::TurnUndead);
             } else if let Some(suspicion) = self.suspicions.get_mut(&id) {
                 let silent = suspicion.ping_deadline.take_if(|at| *at <= now).is_some();
@@ -179,10 +181,17 @@ impl Core {
     /// confirmed the suspicion. In that case the suspicion timeout is extended by Lifeguard's local health factor.
     fn is_likely_local_fault(&self, now: Duration, id: &NodeId) -> bool {
         let longest = self.timing.suspicion_bounds(self.members_alive()).0 * self.awareness.factor();
+        self.is_unconfirmed(id)
+            && self
+                .suspicions
+                .get(id)
+                .is_some_and(|s| self.last_received > s.start() && now < s.start() + longest)
+    }
+
+    /// Whether only this member suspects `id`, although confirmations would have been gossiped.
+    fn is_unconfirmed(&self, id: &NodeId) -> bool {
         self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX
-            && self.suspicions.get(id).is_some_and(|s| {
-                s.has_sole_accuser(&self.id()) && self.last_received > s.start() && now < s.start() + longest
-            })
+            && self.suspicions.get(id).is_some_and(|s| s.has_sole_accuser(&self.id()))
     }
 
     /// Handles a suspicion of this member. foca refutes the suspicion unless it names an outdated incarnation.
@@ -267,6 +276,17 @@ mod tests {
         assert!(core.is_active(&id(0)));
         core.check_suspicions(Duration::from_secs(4), false);
         assert!(!core.is_active(&id(0)));
+    }
+
+    #[test]
+    fn only_a_confirmed_failure_is_gossiped() {
+        for is_confirmed in [false, true] {
+            let mut core = suspecting(1);
+            core.confirm(id(0), 0, if is_confirmed { id(1) } else { core.id() });
+            core.check_suspicions(Duration::from_secs(60), false);
+            assert!(!core.is_active(&id(0)));
+            assert_eq!(core.backlog(), (0, is_confirmed.into()));
+        }
     }
 
     #[test]

@@ -74,6 +74,8 @@ pub(crate) struct Duties<'a, R> {
     pub awaits_voter: bool,
     /// Catalog nodes that have a `serfHealth` check but no gossip member.
     pub orphans: Orphans,
+    /// Nodes whose last write was refused, as by a disk that hung for a moment.
+    pub refused: reconcile::Nodes,
     pub index_ages: &'a tombstones::IndexAges,
     pub started: Instant,
     /// Whether ACLs were initialized in this term, or are disabled.

@@ -33,6 +33,8 @@ use tokio::{
 
 /// Delay before a failed pass is retried.
 const RETRY: Duration = Duration::from_secs(1);
+/// Interval between attempts to reconcile a node whose write was refused.
+const REFUSED_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Dependencies of the leader loop.
 pub struct Deps {
@@ -131,6 +133,7 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
                 not_added: BTreeMap::new(),
                 awaits_voter: false,
                 orphans: Orphans::default(),
+                refused: BTreeMap::new(),
                 index_ages,
                 started: Instant::now(),
                 acls_initialized: !config.access,
@@ -187,6 +190,7 @@ impl<R: RngCore> Duties<'_, R> {
         let mut tokens = tick(TOKENS_INTERVAL);
         let mut history = tick(HISTORY_INTERVAL);
         let mut checkers = tick(CHECKERS_INTERVAL);
+        let mut refused = tick(REFUSED_INTERVAL);
         let mut silence = Silence::default();
         let mut open = true;
         loop {
@@ -198,6 +202,7 @@ impl<R: RngCore> Duties<'_, R> {
                 },
                 _ = pilot.tick() => self.autopilot().await.and(self.release_failures().await),
                 _ = full.tick() => self.full_pass().await,
+                _ = refused.tick(), if !self.refused.is_empty() => self.reconcile_refused().await,
                 _ = tombstones.tick() => self.reap_tombstones().await,
                 _ = history.tick() => self.expire_history().await,
                 _ = checkers.tick() => self.expire_checkers(&mut silence).await,

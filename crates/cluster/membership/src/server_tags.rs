@@ -20,17 +20,20 @@ pub(crate) const RESTORED_TAG: &str = "restored";
 /// The tags that change when the catalog has lost writes.
 pub(crate) const HISTORY_TAGS: [&str; 2] = [IDENTITY_TAG, RESTORED_TAG];
 
-/// Calls `replaced` whenever a server reports a restore, a recovery or another cluster, after which the catalog may lack any write.
+/// Calls `replaced` whenever a server reports a restore, a recovery or another cluster, after which the catalog may lack any write. It
+/// is also called when this agent returns to a pool that held it to be gone, because the leader may have deregistered its node.
 pub fn on_new_history(members: &Members, tasks: &Tasks, replaced: impl Fn() + Send + 'static) {
     let members = members.clone();
     tasks.spawn_cancellable("histories of servers", async move {
         let (mut changes, mut known) = (members.changes(), BTreeSet::new());
+        let mut rejoins = members.pool().counters().rejoins;
         loop {
+            let rejoins_before = std::mem::replace(&mut rejoins, members.pool().counters().rejoins);
             let servers = members.pool().servers();
             let live = servers.iter().filter(|server| server.status == MemberStatus::Alive);
             let histories =
                 BTreeSet::from_iter(live.map(|server| HISTORY_TAGS.map(|tag| Str::new(server.tag(tag)))));
-            if !known.is_empty() && !histories.is_subset(&known) {
+            if rejoins != rejoins_before || (!known.is_empty() && !histories.is_subset(&known)) {
                 replaced();
             }
             if !histories.is_empty() {

@@ -17,11 +17,11 @@ use types::{
 };
 
 const EVENTS_MAX: usize = 256;
-/// Maximum attempts to reconcile a node that is being modified concurrently. After that, it waits for the next full reconciliation.
+/// Maximum attempts to reconcile a node that is being modified concurrently. After that, it waits for [`Duties::reconcile_refused`].
 const ATTEMPTS_MAX: u32 = 4;
 
 /// The nodes to reconcile, by partition and case-folded name. `Gone` says whether a node without a member may be deregistered.
-pub(super) type Nodes = BTreeMap<Tenancy, BTreeMap<Str, Gone>>;
+pub(crate) type Nodes = BTreeMap<Tenancy, BTreeMap<Str, Gone>>;
 
 impl<R> Duties<'_, R> {
     /// Reconciles the members affected by the event `first` and by any queued events, then runs autopilot.
@@ -50,6 +50,11 @@ impl<R> Duties<'_, R> {
         self.autopilot().await
     }
 
+    /// Tries the nodes again whose writes were refused.
+    pub(crate) async fn reconcile_refused(&mut self) -> Result<(), Halt> {
+        self.reconcile(self.refused.clone()).await
+    }
+
     pub(super) async fn reconcile(&mut self, nodes: Nodes) -> Result<(), Halt> {
         for (owner, nodes) in nodes {
             self.reconcile_partition(&owner, nodes).await?;
@@ -63,7 +68,11 @@ impl<R> Duties<'_, R> {
         owner: &Tenancy,
         mut nodes: BTreeMap<Str, Gone>,
     ) -> Result<(), Halt> {
-        let mut last_errors = BTreeMap::new();
+        let (mut last_errors, mut logged) = (BTreeMap::new(), BTreeSet::new());
+        if let Some(waiting) = self.refused.get_mut(owner) {
+            logged.extend(nodes.keys().filter(|name| waiting.remove(*name).is_some()).cloned());
+        }
+        self.refused.retain(|_, waiting| !waiting.is_empty());
         for _ in 0..ATTEMPTS_MAX {
             let (is_complete, pool) = (self.members.is_complete(owner), self.members.of_partition(owner));
             let claims = Claims::new(pool.iter().filter(|m| m.tenancy() == *owner));
@@ -97,7 +106,8 @@ impl<R> Duties<'_, R> {
             }
             last_errors = refused;
         }
-        for (node, why) in last_errors {
+        self.refused.entry(owner.clone()).or_default().extend(nodes);
+        for (node, why) in last_errors.into_iter().filter(|(node, _)| !logged.contains(node)) {
             tracing::warn!(%node, partition = owner.partition(), %why, "failed to reconcile member, trying again later");
         }
         Ok(())
