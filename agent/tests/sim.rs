@@ -69,6 +69,7 @@ const MOVES: Script = |seed| Box::pin(history::of_moves(seed));
 const REPLACEMENTS: Script = |seed| Box::pin(history::of_replacements(seed));
 const EXPIRY: Script = |seed| Box::pin(history::of_expiry(seed));
 const INCIDENTS: Script = |seed| Box::pin(history::of_incidents(seed));
+const MISSED_WRITES: Script = |seed| Box::pin(history::of_missed_writes(seed));
 const HEALTH: Script = |seed| Box::pin(history::of_health(seed));
 const NEW_LOGS: Script = |seed| Box::pin(history::of_new_logs(seed));
 const STOPS: Script = |seed| Box::pin(history::of_stops(seed));
@@ -187,8 +188,13 @@ fn health_stays_true_during_an_incident() {
 }
 
 #[test]
+fn missed_changes_of_health_are_written_within_seconds() {
+    sweep(MISSED_WRITES, &[]);
+}
+
+#[test]
 fn health_stays_true_among_all_faults() {
-    sweep(HEALTH, &[157, 165, 309]);
+    sweep(HEALTH, &[]);
 }
 
 #[test]

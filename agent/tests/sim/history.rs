@@ -132,6 +132,13 @@ pub async fn of_incidents(seed: u64) -> History {
     end(&world).await
 }
 
+/// Runs a simulation in which the catalog of a single server misses a failure, and then a registration.
+pub async fn of_missed_writes(seed: u64) -> History {
+    let (world, _logging) = World::new(seed, Shape { servers: 1, ..Shape::plain() });
+    truth::after_missed_writes(&world, &mut RngSeed::fixed(seed).fork("events")).await;
+    end(&world).await
+}
+
 /// Runs a simulation in which the catalog is compared with what is true on the hosts, under the faults of [`of_faults`].
 pub async fn of_health(seed: u64) -> History {
     let (world, _logging) = World::new(seed, Shape { secondary_servers: 0, ..Shape::of(seed) });

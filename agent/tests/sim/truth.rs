@@ -242,3 +242,51 @@ pub async fn during_incident(world: &Arc<World>, seed: u64, rng: &mut impl Rng) 
         heal(world).await;
     }
 }
+
+/// Keeps `at` healthy until the catalog `is_done`, which must be within `bound`.
+async fn report_until(
+    world: &World,
+    at: usize,
+    what: &str,
+    bound: Duration,
+    is_done: impl Fn(&Store) -> bool,
+) {
+    let begun = Instant::now();
+    while !world.leader(PRIMARY).is_some_and(|leader| is_done(&leader.state())) {
+        if begun.elapsed() > bound {
+            return world.journal.fail(format!("{what} takes more than {bound:?}"));
+        }
+        report(world, at, status::PASSING).await;
+        sleep(STEP).await;
+    }
+}
+
+/// A host dies while the only server's disk hangs. Then an operator removes another host during a partition, from which it returns.
+pub async fn after_missed_writes(world: &Arc<World>, rng: &mut impl Rng) {
+    heal(world).await;
+    let (clients, server) = (world.find(|host| !host.is_server), leader(world));
+    let (victim, other) = (clients[0], clients[1]);
+    let (dead, name) = (world.name(victim), world.name(other));
+    deploy(world, &clients).await;
+
+    world.disk(server).change(|disk| disk.latency = Duration::from_secs(3600));
+    // The server notices a hung disk by a write.
+    let raft = world.leader(PRIMARY).expect("it is healed");
+    drop(tokio::time::timeout(STEP, raft.propose(take_lock(world, &name))).await);
+    let hung = Instant::now();
+    report_until(world, other, "the wait", DURATION, |_| hung.elapsed() > DEATH_BOUND).await;
+    world.crash(victim, HostState::Silent, rng);
+    report_until(world, other, "the wait", DURATION, |_| hung.elapsed() > 2 * DEATH_BOUND).await;
+    world.disk(server).change(|disk| disk.latency = Duration::ZERO);
+    report_until(world, other, "a refused failure", RESTORE_BOUND, |state| !is_listed(state, &dead)).await;
+
+    let links = [(world.ip(other), world.ip(server)), (world.ip(server), world.ip(other))];
+    world.net.cut(&links);
+    report_until(world, other, "a partition", DEATH_BOUND, |state| !is_listed(state, &name)).await;
+    world.agent(server).expect("it runs").gossip().force_leave(&name, false).await.expect("it has failed");
+    let has_node = |state: &Store| state.node(&Tenancy::default(), &PeerName::default(), &name).is_some();
+    report_until(world, other, "a removal", SYNC_BOUND, |state| !has_node(state)).await;
+    world.net.mend(&links);
+    report_until(world, other, "a rejoin", DURATION, has_node).await;
+    report_until(world, other, "a new registration", RESTORE_BOUND, |state| is_listed(state, &name)).await;
+}
