@@ -278,7 +278,7 @@ pub async fn after_missed_writes(world: &Arc<World>, rng: &mut impl Rng) {
     world.crash(victim, HostState::Silent, rng);
     report_until(world, other, "the wait", DURATION, |_| hung.elapsed() > 2 * DEATH_BOUND).await;
     world.disk(server).change(|disk| disk.latency = Duration::ZERO);
-    report_until(world, other, "a refused failure", RESTORE_BOUND, |state| !is_listed(state, &dead)).await;
+    report_until(world, other, "a refused failure", RESTORE_BOUND, |state| !holds_lock(state, &dead)).await;
 
     let links = [(world.ip(other), world.ip(server)), (world.ip(server), world.ip(other))];
     world.net.cut(&links);

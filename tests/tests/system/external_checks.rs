@@ -130,6 +130,7 @@ fn checkers_share_the_nodes_stay_in_their_networks_and_leave_no_stale_result() -
     wait_checks(server, "db", NODES, "warning", "429")?;
 
     ensure!(get(server, "/v1/operator/external-checks")?[0]["UncheckedNodes"] == json!(["plain"]));
+    ensure!(run(server, MANAGEMENT, &["operator", "external-checks"])?.contains("plain"));
 
     // Revoke the checkers' write access, so that the remaining agent stays alive but cannot store check results.
     put(

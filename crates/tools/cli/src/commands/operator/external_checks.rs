@@ -50,12 +50,14 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         return Ok(());
     }
     let answer = client.get(PATH, query).and_then(|answer| answer.json::<Vec<Partition>>());
-    let mut table = vec![row(["Partition", "Checker", "Checks"])];
+    let (mut table, mut unchecked) = (vec![row(["Partition", "Checker", "Checks"])], String::new());
     for Partition { partition, checkers, unchecked_nodes } in
         answer.map_err(Failure::request("Error listing the checkers"))?
     {
         if !unchecked_nodes.is_empty() {
-            session.io.warn(format!("Warning: nobody runs the checks of these nodes in partition {partition}, because they lack the metadata external-node=true: {unchecked_nodes:?}"));
+            unchecked += &format!(
+                "\n\nNobody runs the checks of these nodes in partition {partition}, because they lack the metadata external-node=true: {unchecked_nodes:?}"
+            );
         }
         if checkers.is_empty() {
             table.push(row([&partition, "(none)", "all critical"]));
@@ -64,6 +66,6 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             checkers.iter().map(|checker| row([&partition, &checker.node, &checker.checks.to_string()])),
         );
     }
-    session.io.say(columns(&table));
+    session.io.say(columns(&table) + &unchecked);
     Ok(())
 }
