@@ -28,7 +28,25 @@ pub(super) fn run(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>) -> Re
     if row.passed() && !plan.from.has_format_4 {
         row.lost.extend(check_refusal(leg.cluster, &plan.from).err().map(|e| format!("{e:#}")));
     }
+    if row.passed() {
+        row.lost.extend(check_minimum(leg).err().map(|e| format!("{e:#}")));
+    }
     Ok(row)
+}
+
+/// Checks that the client agent still lists an instance that has the optional field of format 6.
+fn check_minimum(leg: &Leg<'_>) -> Result<()> {
+    const PATH: &str = "/v1/health/service/minimum";
+    let (server, client) = (&leg.cluster.servers[1], &leg.cluster.clients[0]);
+    let service = json!({"Service": "minimum", "Port": 80, "MinHealthPercent": 50});
+    let node = json!({"Node": "minimum", "Address": "192.0.2.9", "Service": service});
+    // The first server may have just stopped as the leader.
+    eventually(TIMEOUT, leg.interrupted, || {
+        stored::store(server.http(), &format!("PUT /v1/catalog/register {node}"))?;
+        ensure!(get(server, PATH)?[0]["Service"]["MinHealthPercent"] == 50, "the minimum is not stored");
+        ensure!(get(client, PATH)?[0]["Service"]["Port"] == 80, "{} does not list the instance", client.name);
+        Ok(())
+    })
 }
 
 fn write_and_check(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>, row: &mut Row) -> Result<()> {

@@ -57,6 +57,8 @@ mod tests {
     const RECORDED: &str = include_str!("../../../crates/base/types/src/codec/tags.txt");
     /// Records that exist only in the tests of the codec.
     const TEST_RECORDS: [&str; 2] = ["Earlier.", "Later."];
+    /// `tagged.rs` registers an instance with this field.
+    const OF_INSTANCES: &str = "NodeService.min_health_percent";
     /// The fields that format 4 adds, each with its JSON pointer in the result of [`gateway`].
     const FIELDS: [(&str, &str); 10] = [
         ("ApiGateway.backend_certificate", "/0/BackendCertificate"),
@@ -78,7 +80,7 @@ mod tests {
             .filter_map(|line| Some(line.split_once(' ')?.0))
             .filter(|field| !TEST_RECORDS.iter().any(|record| field.starts_with(record)))
             .collect();
-        let used = BTreeSet::from(FIELDS.map(|(field, _)| field));
+        let used = BTreeSet::from_iter(FIELDS.map(|(field, _)| field).into_iter().chain([OF_INSTANCES]));
         assert_eq!(recorded, used, "set each new field in `gateway`, and list it in `FIELDS`");
         let entries = json!(gateway("PEM"));
         for (field, pointer) in FIELDS {
