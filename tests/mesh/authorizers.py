@@ -181,10 +181,13 @@ def gateways_call_a_service_without_a_route(site: Site) -> None:
         site.protect(name, config)
         site.applies(name, "service")
         assert site.call(name, "deny")["status"] == VERDICTS["deny"]
-    site.dc.entry("service-resolver", "opa", Redirect={"Service": "web"})
-    for name in (f"{kind}-gateway" for kind in KINDS):
-        site.dc.ends(site.ports[name], 502, "/allow")
-    site.dc.until("the cause is logged", site.dc.logs, lambda text: "a redirect, split or default subset" in text)
+    site.dc.entry("service-resolver", "alias", Redirect={"Service": "opa"})
+    config = site.authorizer.config("http", "redirected")
+    config["HttpService"]["Target"] = {"Service": {"Name": "alias"}, "Timeout": "8s"}
+    for name in site.ports:
+        site.protect(name, config)
+        site.applies(name, "redirected")
+        assert site.call(name, "deny")["status"] == VERDICTS["deny"]
 
 
 def silent_instances_are_ejected(site: Site) -> None:

@@ -1,5 +1,7 @@
 //! Plans the clusters for discovery chain targets.
 
+mod authorizers;
+
 pub(crate) use crate::plan::clusters::name;
 
 use crate::{

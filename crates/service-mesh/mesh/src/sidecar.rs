@@ -112,5 +112,6 @@ pub(crate) fn sidecar(planning: Planning<'_>, proxy: &ServiceProxy) -> Option<Re
             mesh_only.unwrap_or_else(|| mesh.is_some_and(|m| m.transparent_proxy.mesh_destinations_only));
         upstreams.add_redirected(&mut out, proxy, requester, mesh_only);
     }
+    upstreams.clusters.add_authorizers(&mut out, &proxy.upstreams);
     Some(out)
 }

@@ -76,6 +76,16 @@ pub(crate) fn owner(upstream: &Upstream, proxy: &Tenancy) -> Tenancy {
     proxy.named(&upstream.destination_partition, &upstream.destination_namespace)
 }
 
+/// What an upstream's settings change in its discovery chain.
+pub(crate) fn overrides(upstream: &Upstream) -> Overrides {
+    let settings = Settings::new(upstream.config.as_ref());
+    Overrides {
+        protocol: Str::from(settings.text("protocol").to_lowercase()),
+        connect_timeout_ns: settings.number("connect_timeout_ms").unwrap_or(0).saturating_mul(1_000_000),
+        mesh_gateway: upstream.mesh_gateway.mode.clone(),
+    }
+}
+
 /// Returns a service's upstream name, with the qualifiers that distinguish it from services of the same name.
 pub(crate) fn named(service: &str, owner: &Tenancy, proxy: &Tenancy, more: &[(&str, &str)]) -> String {
     let other = |own, of_proxy| if own == of_proxy { "" } else { own };
@@ -143,11 +153,7 @@ impl Upstreams<'_> {
             }
             return;
         }
-        let overrides = Overrides {
-            protocol: Str::from(settings.text("protocol").to_lowercase()),
-            connect_timeout_ns: settings.number("connect_timeout_ms").unwrap_or(0).saturating_mul(1_000_000),
-            mesh_gateway: upstream.mesh_gateway.mode.clone(),
-        };
+        let overrides = overrides(upstream);
         let called = Called {
             owner: &owner,
             service: &upstream.destination_name,

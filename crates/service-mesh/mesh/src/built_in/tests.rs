@@ -160,6 +160,46 @@ fn a_listener_has_its_authorizer_or_is_closed() {
 }
 
 #[test]
+fn an_authorizer_has_its_cluster_whatever_leads_to_its_service() {
+    let resolver = |more: Json| {
+        let mut entry = json!({ "Kind": "service-resolver", "Name": "db" });
+        entry.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        entry
+    };
+    let splits = json!([{ "Weight": 100, "ServiceSubset": "a" }]);
+    let splitter = json!({ "Kind": "service-splitter", "Name": "db", "Splits": splits });
+    let subsets = json!({ "a": { "OnlyPassing": true } });
+    for (authorizer, mut entries, of_db, called) in [
+        ("db", vec![], json!({}), "db.default"),
+        ("guard", vec![], json!({}), "guard.default"),
+        ("db", vec![], json!({ "connect_timeout_ms": 1234 }), "db.default"),
+        ("db", vec![resolver(json!({ "Subsets": subsets })), splitter], json!({}), "db.default"),
+        (
+            "db",
+            vec![resolver(json!({ "Subsets": subsets, "DefaultSubset": "a" }))],
+            json!({}),
+            "a.db.default",
+        ),
+        ("db", vec![resolver(json!({ "Redirect": { "Service": "api" } }))], json!({}), "api.default"),
+    ] {
+        let config = json!({ "HttpService": { "Target": { "Service": { "Name": authorizer } } } });
+        entries.push(extended("builtin/ext-authz", json!({ "Config": config })));
+        let mut world = world("http", &entries);
+        world.kind = Some(ProxyKind::Planned { format: 2, has_bootstrap: true });
+        let resources = sidecar(&world, json!({}), of_db);
+        let name = types::Str::from(format!("{authorizer}.default.dc1.internal.local.consul"));
+        let cluster = resources.decoded_plans().find_map(|plan| match plan {
+            Resource::Cluster(cluster) if cluster.name == name => Some(json!(cluster.tls).to_string()),
+            _ => None,
+        });
+        assert!(
+            cluster.as_ref().is_some_and(|tls| tls.contains(&format!("\"{called}.dc1"))),
+            "{entries:?}: {cluster:?}"
+        );
+    }
+}
+
+#[test]
 fn an_escape_hatch_closes_what_it_replaces() {
     for (key, of_upstream, expected, empty) in [
         ("envoy_public_listener_json", false, "api db exposed_path_up", ""),

@@ -112,7 +112,7 @@ pub(crate) fn api_gateway(planning: Planning<'_>) -> Option<Resources> {
             Err(why) => out.refused.push((Kind::Listener, listener.name.clone(), why)),
         }
     }
-    gateway.add_authorizers(&mut out);
+    gateway.clusters.add_authorizers(&mut out, &[]);
     Some(out)
 }
 

@@ -4,7 +4,7 @@
 //! by placeholders in the chain.
 
 use super::Gateway;
-use crate::{clusters, kind::Kind, resources::Resources, settings::Settings, sidecar::named_ports::Called};
+use crate::{clusters, resources::Resources, settings::Settings, sidecar::named_ports::Called};
 use service_config::{
     View,
     api_gateway::{Externals, backends, destination, matches, splitter},
@@ -69,18 +69,6 @@ fn without_catch_all(mut chain: Chain) -> Chain {
         chain.nodes.remove(&last.next);
     }
     chain
-}
-
-/// Reduces a discovery chain to the resolver node of `cluster`. Routers and splitters do not apply to calls that an HTTP filter makes.
-fn only_cluster(mut chain: Chain, cluster: &str) -> Result<Chain, String> {
-    let is_wanted =
-        |node: &Node| matches!(node, Node::Resolver(r) if clusters::name(&chain, &r.target) == cluster);
-    let (key, _) = chain.nodes.iter().find(|(_, node)| is_wanted(node)).ok_or(
-        "it is unreachable, because a redirect, split or default subset takes all its traffic; name a service without one",
-    )?;
-    chain.start = key.clone();
-    chain.nodes.retain(|key, _| *key == chain.start);
-    Ok(chain)
 }
 
 impl Gateway<'_> {
@@ -185,19 +173,6 @@ impl Gateway<'_> {
             }
             Served { chain, http2, placeholders }
         }))
-    }
-
-    /// Adds the clusters of external authorizers, so that an authorizer is reachable without being a route's backend.
-    pub(super) fn add_authorizers(&self, out: &mut Resources) {
-        for service in out.extensions().authorizer_services() {
-            let chain =
-                self.clusters.chain(&service.tenancy, &service.name, &Str::default(), &Overrides::default());
-            match chain.map(|chain| only_cluster(chain?, &service.cluster)) {
-                Some(Ok(chain)) => drop(self.add_single(out, &chain)),
-                Some(Err(why)) => out.report(Kind::Cluster, &format!("authorizer {}", service.name), why),
-                None => {}
-            }
-        }
     }
 
     /// Adds the cluster of a discovery chain that has no router or splitter, and returns the cluster's name.
