@@ -74,9 +74,12 @@ impl HeaderEdit {
             (Edit::SetIfAbsent, Some(_)) | (Edit::SetIfPresent | Edit::Append, None) => {}
             (Edit::Set | Edit::SetIfAbsent | Edit::SetIfPresent, _) => drop(headers.insert(name, value)),
             (Edit::Add, _) => drop(headers.append(name, value)),
-            (Edit::Append, Some(old)) => {
-                let both = HeaderValue::from_bytes(&[old.as_bytes(), b",", value.as_bytes()].concat());
-                headers.insert(name, both.unwrap_or(value));
+            (Edit::Append, Some(_)) => {
+                let separator: &[u8] = if name == header::COOKIE { b"; " } else { b"," };
+                let parts =
+                    Vec::from_iter(headers.get_all(&name).iter().chain([&value]).map(HeaderValue::as_bytes));
+                let all = HeaderValue::from_bytes(&parts.join(separator));
+                headers.insert(name, all.unwrap_or(value));
             }
         }
     }

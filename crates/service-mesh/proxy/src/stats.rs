@@ -131,6 +131,38 @@ impl Responses {
     }
 }
 
+/// [`Responses`], and a count of each status that has occurred. As in Envoy, only clusters have these.
+#[derive(Default)]
+pub(crate) struct Statuses {
+    responses: Responses,
+    /// Apart from the others, so that most requests take no lock.
+    ok: Counter,
+    others: Mutex<BTreeMap<u16, u64>>,
+}
+
+impl Statuses {
+    pub(crate) fn count(&self, status: http::StatusCode) {
+        self.responses.count(status);
+        match status {
+            http::StatusCode::OK => self.ok.increment(),
+            _ => *self.others.lock().entry(status.as_u16()).or_default() += 1,
+        }
+    }
+
+    pub(crate) fn time(&self, time: Duration) {
+        self.responses.time(time);
+    }
+
+    fn visit(&self, name: &str, each: &mut dyn FnMut(&str, Value<'_>)) {
+        self.responses.visit(name, each);
+        let mut counts = self.others.lock().clone();
+        counts.insert(200, self.ok.get());
+        for (status, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+            each(&format!("{name}_{status}"), Value::Counter(count));
+        }
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Decisions([[Counter; 2]; 2]);
 
@@ -204,7 +236,7 @@ stats! {
         active: Gauge = "upstream_rq_active",
         pending: Gauge = "upstream_rq_pending_active",
         pending_overflows: Counter = "upstream_rq_pending_overflow",
-        responses: Responses = "upstream_rq",
+        responses: Statuses = "upstream_rq",
         timeouts: Counter = "upstream_rq_timeout",
         per_try_timeouts: Counter = "upstream_rq_per_try_timeout",
         resends: Counter = "upstream_rq_resent",

@@ -291,3 +291,12 @@ fn a_websocket_closes_when_its_authorizers_would_get_another_request() {
         assert_eq!(rules.still_allow(&http("a b"), &stages, &Default::default()), expected, "{now}");
     }
 }
+
+#[test]
+fn an_appended_value_gets_the_separator_of_its_header() {
+    for (name, expected) in [("cookie", "a=1; b=2; c=3"), ("x-roles", "a=1,b=2,c=3")] {
+        let mut headers = fields(&[(name, "a=1"), (name, "b=2")]);
+        HeaderEdit(Edit::Append, name.parse().unwrap(), HeaderValue::from_static("c=3")).apply(&mut headers);
+        assert_eq!(headers, fields(&[(name, expected)]));
+    }
+}

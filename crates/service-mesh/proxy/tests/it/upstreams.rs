@@ -108,3 +108,18 @@ async fn a_response_arrives_although_the_upstream_has_stopped_reading() {
     served.write_all(b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n").await.unwrap();
     assert_eq!(timeout(TIMEOUT, response).await.unwrap().unwrap().status(), 413);
 }
+
+#[tokio::test]
+async fn a_cluster_counts_each_status() {
+    let rig = Rig::new();
+    let (mut client, upstream) = start(&rig, "Http1").await;
+    for status in [200, 403, 403] {
+        let response = get(&mut client);
+        let mut application = upstream.accept().await.unwrap().0;
+        application.read_buf(&mut Vec::new()).await.unwrap();
+        let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+        application.write_all(head.as_bytes()).await.unwrap();
+        assert_eq!(timeout(TIMEOUT, response).await.unwrap().unwrap().status(), status);
+    }
+    assert_eq!(["200", "403", "4xx", "404"].map(|end| rig.stat(&format!("upstream_rq_{end}"))), [1, 2, 2, 0]);
+}
