@@ -141,6 +141,20 @@ def check_busy_port(d: Deployment) -> None:
     wait_for("the NACK is withdrawn", lambda: "cannot bind" not in proxies())
 
 
+def check_hot_restart_beside_a_busy_port(d: Deployment) -> None:
+    """A port that the old process could not bind either does not hold up the new one."""
+    upstreams = [{"DestinationName": "api", "LocalBindPort": 9700}, {"DestinationName": "db", "LocalBindPort": 9701}]
+    register("crowded", 21040, Upstreams=upstreams)
+    command = f"praetor connect envoy -built-in -sidecar-for crowded -admin-bind 127.0.0.1:19008 {TRUST} -- --hot-restart-socket crowded.sock"
+    with socket.create_server(("127.0.0.1", 9701)):
+        d.start("crowded-0", command)
+        wait_for("the first process serves", lambda: answers(9700, "api") and "cannot bind" in proxies())
+        d.start("crowded-1", command)
+        assert d.processes["crowded-0"].wait(TIMEOUT) == 0
+        assert answers(9700, "api")
+    wait_for("the NACK is withdrawn", lambda: "cannot bind" not in proxies())
+
+
 def proxies() -> str:
     return ask(8500, "/v1/agent/connect/proxies", headers={"X-Consul-Token": TOKEN}).text
 
@@ -329,5 +343,6 @@ if __name__ == "__main__":
         check_older_agent(deployment)
         check_signals(deployment)
         check_hot_restart(deployment)
+        check_hot_restart_beside_a_busy_port(deployment)
         check_drain(deployment)
         check_transparent_proxy(deployment)

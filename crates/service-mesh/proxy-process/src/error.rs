@@ -1,5 +1,6 @@
 //! The errors of the process.
 
+use crate::hot_restart::TAKEOVER_TIMEOUT;
 use api_client::{ClientError, SetupError};
 use std::{io, net::SocketAddr, path::PathBuf};
 use telemetry::logs::LogError;
@@ -23,6 +24,11 @@ pub enum RunError {
     /// The hot restart socket or the handover failed.
     #[error("cannot use the hot restart socket {path}: {1}", path = .0.display())]
     HotRestart(PathBuf, io::Error),
+    /// The new process of a hot restart did not become ready in time, for the given reason.
+    #[error(
+        "the previous process keeps serving, because this one is not ready after {TAKEOVER_TIMEOUT:?}: {0}"
+    )]
+    Takeover(String),
     /// Registering the proxy failed.
     #[error("Error registering the proxy: {0}")]
     Register(ClientError),

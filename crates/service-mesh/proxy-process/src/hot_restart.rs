@@ -30,6 +30,8 @@ const END: u8 = b'E';
 const OTHER_PROXY: u8 = b'O';
 const READY: u8 = b'R';
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a new process may need until it can replace the old one.
+pub(crate) const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay after a failed handover.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -50,6 +52,11 @@ impl Inherited {
 
     pub(crate) fn duplicate(&self) -> io::Result<Vec<Socket>> {
         self.0.lock().iter().map(|(_, socket)| socket.try_clone()).collect()
+    }
+
+    /// Whether every socket has its listener.
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.0.lock().is_empty()
     }
 
     pub(crate) fn close_unused(&self) {
@@ -105,10 +112,12 @@ impl HotRestart {
         self.predecessor.is_some() || self.successor.is_some()
     }
 
-    /// Tells the process being replaced to drain once `ready` resolves. Returns early if that process exits.
-    pub(crate) async fn take_over(&mut self, ready: impl Future<Output = ()>) {
-        let Some(predecessor) = &mut self.predecessor else { return };
+    /// Tells the process being replaced to drain once `ready` resolves. Returns early if that process exits. Returns `false` after
+    /// [`TAKEOVER_TIMEOUT`], and this process must then exit.
+    pub(crate) async fn take_over(&mut self, ready: impl Future<Output = ()>) -> bool {
+        let Some(predecessor) = &mut self.predecessor else { return true };
         tokio::select! {
+            () = sleep(TAKEOVER_TIMEOUT) => return false,
             _ = predecessor.read_u8() => tracing::warn!("the previous process has exited before this one was ready"),
             () = ready => {
                 let _gone = predecessor.write_u8(READY).await;
@@ -116,6 +125,7 @@ impl HotRestart {
             }
         }
         self.predecessor = None;
+        true
     }
 
     /// Offers the listening sockets to new processes, one at a time, and returns once a hot restart has succeeded.
@@ -176,5 +186,21 @@ async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<Vec<Soc
             (OTHER_PROXY, _) => return Err(io::Error::other("it belongs to another proxy")),
             _ => return Err(io::Error::other("the transfer of the listeners is incomplete")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_never_becomes_ready_gives_up_and_leaves_the_sockets_shared() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("hot.sock");
+        let listener = bind(&path).unwrap();
+        let predecessor = Some(UnixStream::connect(&path).await.unwrap());
+        let mut restart = HotRestart { name: String::new(), listener, predecessor, successor: None };
+        assert!(!restart.take_over(std::future::pending()).await);
+        assert!(restart.is_shared());
     }
 }

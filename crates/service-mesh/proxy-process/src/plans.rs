@@ -178,6 +178,21 @@ impl Plans {
         while !self.is_ready() && binds.changed().await.is_ok() {}
     }
 
+    /// Like [`Self::ready`], for a hot restart. A listener that cannot be bound is no obstacle if this process `serves_all` that the
+    /// previous one does, so that one taken port does not block every restart.
+    pub(crate) async fn ready_to_replace(&self, serves_all: impl FnOnce() -> bool) {
+        self.first.wait().await;
+        if serves_all() {
+            self.state().ready = true;
+        }
+        self.ready().await;
+    }
+
+    /// Why [`Self::ready`] has not returned.
+    pub(crate) fn obstacle(&self) -> String {
+        self.nack().unwrap_or_else(|| "it has no configuration from the agent".to_owned())
+    }
+
     /// Whether the initial configuration is applied and its listeners are bound.
     pub(crate) fn is_ready(&self) -> bool {
         let is_bound = self.unbound().is_empty();

@@ -136,7 +136,7 @@ impl Process {
         let outcome = tokio::select! {
             _ = signals.next() => Ok(()),
             () = admin.quit.wait() => Ok(()),
-            () = sockets.hold() => Ok(()),
+            held = sockets.hold() => held,
             () = failed.wait() => Err(RunError::Failed),
             error = &mut follow => Err(error),
             never = maintain => match never {},
@@ -190,10 +190,15 @@ impl Sockets {
     }
 
     /// Completes any hot restart from an older process, then serves the admin API until a newer process takes over.
-    async fn hold(&mut self) {
-        let Some(restart) = &mut self.restart else { return self.serve_admin().await };
+    async fn hold(&mut self) -> Result<(), RunError> {
+        let Some(restart) = &mut self.restart else {
+            self.serve_admin().await;
+            return Ok(());
+        };
         let plans = &self.admin.plans;
-        restart.take_over(plans.ready()).await;
+        if !restart.take_over(plans.ready_to_replace(|| self.inherited.is_claimed())).await {
+            return Err(RunError::Takeover(plans.obstacle()));
+        }
         let close_unused = async {
             plans.ready().await;
             self.inherited.close_unused();
@@ -212,6 +217,7 @@ impl Sockets {
             () = admin::serve(&self.admin_listeners, &self.admin, &self.tasks) => {}
             () = restart.replaced(sockets) => {}
         }
+        Ok(())
     }
 }
 
@@ -227,7 +233,7 @@ async fn drain(admin: &Admin, sockets: Option<Sockets>, keeps_idle_connections: 
         tokio::select! {
             () = proxy.finish(), if !keeps_idle_connections => return,
             () = wait_for_all(), if keeps_idle_connections => return,
-            () = sockets.hold() => {}
+            _ = sockets.hold() => {}
         }
     }
     // In a hot restart the other process keeps the ports open, so even idle connections can be given the whole drain time.
