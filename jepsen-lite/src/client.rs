@@ -23,6 +23,8 @@ pub enum Reply {
         index: u64,
         /// The unparsed `Date` header.
         date: String,
+        /// `X-Consul-LastContact`; 0 if there is none.
+        last_contact: Duration,
         /// The response body.
         body: Vec<u8>,
     },
@@ -162,6 +164,7 @@ pub(crate) struct Head {
     /// `X-Consul-Index`; 0 if there is none.
     pub(crate) index: u64,
     date: String,
+    last_contact: Duration,
 }
 
 impl Head {
@@ -178,6 +181,9 @@ impl Head {
                 "connection" => head.keeps_alive = !value.eq_ignore_ascii_case("close"),
                 "retry-after" => head.has_retry_after = true,
                 "x-consul-index" => head.index = value.parse().unwrap_or(0),
+                "x-consul-lastcontact" => {
+                    head.last_contact = Duration::from_millis(value.parse().unwrap_or(0));
+                }
                 "date" => head.date = value.to_owned(),
                 _ => {}
             }
@@ -201,7 +207,7 @@ fn receive(stream: &mut TcpStream) -> Result<(Reply, bool)> {
         }
         more(&mut bytes)?;
     };
-    let Head { status, length, is_chunked, keeps_alive, index, date, .. } =
+    let Head { status, length, is_chunked, keeps_alive, index, date, last_contact, .. } =
         Head::parse(&String::from_utf8_lossy(&bytes[..head]))?;
     let (mut body, mut at) = (Vec::new(), head + 4);
     if is_chunked {
@@ -231,7 +237,7 @@ fn receive(stream: &mut TcpStream) -> Result<(Reply, bool)> {
         }
         body.extend_from_slice(&bytes[at..at + length]);
     }
-    Ok((Reply::Response { status, index, date, body }, keeps_alive))
+    Ok((Reply::Response { status, index, date, last_contact, body }, keeps_alive))
 }
 
 #[cfg(test)]

@@ -5,6 +5,11 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A follower that lags by this much is late. One whose syncs take 2 s lags by less.
+const LATE_AFTER: Duration = Duration::from_secs(5);
+/// It stays late until it lags by less than this, so that it has little left to apply when it answers reads again.
+const LATE_UNTIL: Duration = Duration::from_secs(1);
+
 /// A follower's observations of the leader's commit index.
 #[derive(Default)]
 pub(crate) struct Lag {
@@ -14,6 +19,7 @@ pub(crate) struct Lag {
     current_at: Option<Instant>,
     /// A commit index that is not applied yet, and when it was learned.
     awaited: Option<(u64, Instant)>,
+    is_late: bool,
 }
 
 impl Lag {
@@ -33,6 +39,13 @@ impl Lag {
         } else {
             self.awaited.get_or_insert((self.commit, now));
         }
+        self.is_late &= self.behind(applied, || now) >= LATE_UNTIL;
+    }
+
+    /// Whether a follower that is `behind` by so much is late.
+    pub(crate) fn is_late(&mut self, behind: Duration) -> bool {
+        self.is_late = behind >= if self.is_late { LATE_UNTIL } else { LATE_AFTER };
+        self.is_late
     }
 
     /// An upper bound on how long the oldest committed entry after index `applied` has been waiting to be applied. Zero if there is none.
@@ -62,6 +75,17 @@ mod tests {
             }
             assert_eq!(lag.behind(99, Instant::now), Duration::ZERO);
         }
+    }
+
+    #[test]
+    fn a_follower_stays_late_until_it_has_nearly_caught_up() {
+        let mut lag = Lag::default();
+        let verdicts = [4, 5, 4, 1, 0, 4].map(|seconds| lag.is_late(Duration::from_secs(seconds)));
+        assert_eq!(verdicts, [false, true, true, true, false, false]);
+        // Nobody may ask while it is current.
+        assert!(lag.is_late(LATE_AFTER));
+        lag.note(9, 9, Instant::now());
+        assert!(!lag.is_late(LATE_UNTIL));
     }
 
     #[test]

@@ -122,9 +122,7 @@ impl RaftStatus {
     }
 }
 
-/// A follower that lags by this much is stalled. One whose syncs take 2 s lags by less.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
-/// The same while its disk refuses data.
+/// A follower that lags by this much is stalled if it is late, or its disk refuses data.
 const STALLED_BY_DISK_AFTER: Duration = Duration::from_secs(1);
 
 /// When the leader was last heard of.
@@ -173,12 +171,17 @@ pub(crate) fn since_leader_contact(shared: &Shared, status: &RaftStatus) -> Opti
 
 /// See [`crate::RaftHandle::is_stalled`].
 pub(crate) fn is_stalled(shared: &Shared) -> bool {
-    let lag = lag(shared);
+    let applied = *shared.published.applied.borrow();
+    let (lag, is_late) = {
+        let mut tracker = shared.lag.lock();
+        let lag = tracker.behind(applied, Instant::now);
+        (lag, tracker.is_late(lag))
+    };
     if lag < STALLED_BY_DISK_AFTER || faults::on(Fault::LaggingFollowerServes) {
         return false;
     }
     // A server without a state, or one that has stopped applying, has its own rules.
-    let is_late = lag >= STALLED_AFTER && shared.has_state() && shared.newer.stopped().is_none();
+    let is_late = is_late && shared.has_state() && shared.newer.stopped().is_none();
     (is_late || shared.refuses_data())
         && shared.heard.latest().is_some_and(|at| at.elapsed() < shared.confirm_limit)
 }

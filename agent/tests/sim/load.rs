@@ -143,6 +143,9 @@ impl Application {
             let is_large_due = world.shape.has(Kind::SlowLinks) && self.last_large.elapsed().as_secs() >= 4;
             match self.rng.random_range(0..28) {
                 _ if self.number == 0 && is_large_due => self.write_large(&agent).await,
+                _ if self.number == 1 && agent.raft().is_some_and(raft::RaftHandle::is_stalled) => {
+                    self.read_while_catching_up(&agent).await;
+                }
                 0..=4 => self.write(&agent).await,
                 5..=9 => self.read(&agent).await,
                 10 => self.take_lock(&agent).await,
@@ -267,6 +270,28 @@ impl Application {
         let value = String::from_utf8_lossy(&entry.value).into_owned();
         self.record(start, Done::Read { index: entry.index.modify, value });
         self.versions.push(entry);
+    }
+
+    /// Reads from a server that passes reads on because it lags, in the hope of seeing it return to its own state.
+    async fn read_while_catching_up(&self, agent: &Agent) {
+        let options = QueryOptions { consistency: Consistency::Stale, ..self.options(PRIMARY) };
+        let query = Query::KvKeys { tenancy: Tenancy::default(), prefix: "w/".into(), separator: "/".into() };
+        let (end, mut seen) = (Instant::now() + Duration::from_secs(3), 0);
+        while Instant::now() < end {
+            let Ok(answer) = agent.streams().query(query.clone(), options.clone()).await else { return };
+            if answer.meta.last_contact >= Duration::from_secs(1) || !answer.meta.known_leader {
+                return;
+            }
+            if answer.meta.index < seen {
+                let (name, index) = (agent.gossip().local_member().name, answer.meta.index);
+                return self
+                    .world
+                    .journal
+                    .fail(format!("stale reads of {name} went back from {seen} to {index}"));
+            }
+            seen = answer.meta.index;
+            sleep(Duration::from_millis(10)).await;
+        }
     }
 
     async fn read_stale(&self, agent: &Agent) {

@@ -111,8 +111,13 @@ mod tests {
 
     #[test]
     fn an_error_is_not_an_empty_result() {
-        let reply =
-            |status, body: &str| Reply::Response { status, index: 1, date: String::new(), body: body.into() };
+        let reply = |status, body: &str| Reply::Response {
+            status,
+            index: 1,
+            date: String::new(),
+            last_contact: std::time::Duration::ZERO,
+            body: body.into(),
+        };
         let replies =
             [reply(404, ""), reply(200, "[]"), reply(200, r#"["steady"]"#), reply(500, "No cluster leader")];
         assert_eq!(replies.each_ref().map(is_falsely_empty), [true, true, false, false]);

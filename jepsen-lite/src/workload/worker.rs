@@ -172,7 +172,9 @@ impl<'a> Worker<'a> {
             reply = send();
         }
         let (after, end) = (self.shared.cluster.agent(self.server).epoch(), self.shared.now());
-        let (op, outcome, note) = interpret(reply, before.filter(|b| after == Some(*b)));
+        // A server that has lost its leader may not reach the state that it has shown by passing reads on.
+        let is_cut_off = matches!(reply, Reply::Response { last_contact, .. } if last_contact.as_secs() >= 1);
+        let (op, outcome, note) = interpret(reply, before.filter(|b| after == Some(*b) && !is_cut_off));
         let (client, server, key) = (self.id, self.server, key.to_owned());
         self.calls.push(Call {
             client,

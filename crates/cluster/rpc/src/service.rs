@@ -118,6 +118,7 @@ pub struct Service {
     leader_link: LeaderLink,
     leader_route: LeaderRoute,
     read_points: ReadPoints,
+    passed_on: freshness::PassedOn,
     /// For the calls that outlive the read that began them.
     this: Weak<Self>,
     drain: Drain,
@@ -159,6 +160,7 @@ impl Service {
             leader_link: LeaderLink::default(),
             leader_route: LeaderRoute::default(),
             read_points: ReadPoints::default(),
+            passed_on: freshness::PassedOn::default(),
             this: this.clone(),
             drain: Drain::default(),
             learned: resolve_token::Learned::default(),

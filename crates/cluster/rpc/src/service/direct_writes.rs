@@ -18,10 +18,19 @@ const BUSY_WRITES: u32 = 8;
 impl Service {
     /// The leader, if it should get the first attempt at `envelope`.
     pub(super) fn leader_for(&self, envelope: &Envelope) -> Option<SocketAddr> {
-        if self.server.is_some()
-            || !matches!(envelope.body, Body::Submit { .. })
-            || !self.is_own(envelope.datacenter.as_deref())
-        {
+        if !self.is_own(envelope.datacenter.as_deref()) {
+            return None;
+        }
+        if let Some(server) = &self.server {
+            // Another follower may be even further behind than this one.
+            let is_passed_on = matches!(envelope.body, Body::Query { .. }) && server.consensus.is_stalled();
+            return server
+                .consensus
+                .leadership()
+                .leader
+                .filter(|_| is_passed_on && self.relay(server).is_none());
+        }
+        if !matches!(envelope.body, Body::Submit { .. }) {
             return None;
         }
         let route = &self.leader_route;

@@ -8,7 +8,10 @@ use crate::{
     message::{Request, Response},
 };
 use runtime::BoxFuture;
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    time::Duration,
+};
 use tokio::time::{Instant, timeout_at};
 use types::{
     RequestError, SecretToken,
@@ -17,6 +20,24 @@ use types::{
 
 /// Time without contact after which a follower counts as cut off from its leader, or a leader from its quorum.
 pub(super) const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
+/// How long a stale read waits for this server to reach the state that other servers have shown in its place.
+const OVERTAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// It does not wait if the leader has been silent for this long, because an old answer is better than none.
+const OVERTAKE_CONTACT: Duration = Duration::from_secs(1);
+
+/// Counts the reads that other servers have answered because this one lagged.
+#[derive(Default)]
+pub(super) struct PassedOn {
+    answered: AtomicU64,
+    /// How many of them had been answered when this server last began to catch up.
+    overtaken: AtomicU64,
+}
+
+impl PassedOn {
+    pub(super) fn count(&self) {
+        self.answered.fetch_add(1, SeqCst);
+    }
+}
 
 impl ServerSide {
     pub(super) fn has_state(&self) -> bool {
@@ -50,6 +71,21 @@ impl Service {
         (!server.has_state() || server.consensus.is_stalled())
             && !server.consensus.leadership().is_leader
             && token != self.access.own_token()
+    }
+
+    /// Whether a stale read of the local state could return less than a read that this server has passed on.
+    pub(super) fn may_go_back(&self, server: &ServerSide, options: &QueryOptions) -> bool {
+        self.passed_on.overtaken.load(SeqCst) < self.passed_on.answered.load(SeqCst)
+            && options.consistency == Consistency::Stale
+            && options.token != *self.access.own_token()
+            && server.consensus.last_contact() < OVERTAKE_CONTACT
+    }
+
+    /// Waits until the local state is as new as the answers to the reads that were passed on, or gives that up.
+    pub(super) async fn overtake(&self, server: &ServerSide) {
+        let answered = self.passed_on.answered.load(SeqCst);
+        let _ = self.catch_up(server, Instant::now() + OVERTAKE_TIMEOUT).await;
+        self.passed_on.overtaken.fetch_max(answered, SeqCst);
     }
 
     /// Whether to reject an inbound RPC because this server has no state, so that the sender tries another server. Forwarding it instead

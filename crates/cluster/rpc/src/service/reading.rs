@@ -104,6 +104,8 @@ enum Detour {
     NoState,
     /// The server has stopped applying the log, or does not receive it.
     Leader,
+    /// The server has only just stopped passing reads on.
+    Behind,
     /// Only the primary datacenter can resolve the token.
     PrimaryToken,
 }
@@ -117,6 +119,8 @@ impl Service {
             Some(Detour::NoState)
         } else if self.forwards_reads(server, options) {
             Some(Detour::Leader)
+        } else if self.may_go_back(server, options) {
+            Some(Detour::Behind)
         } else {
             self.needs_primary(server, &options.token).then_some(Detour::PrimaryToken)
         }
@@ -138,6 +142,12 @@ impl Service {
                         });
                     }
                     Some(Detour::NoState) => None,
+                    Some(Detour::Behind) => {
+                        return Box::pin(async move {
+                            self.overtake(server).await;
+                            self.route_read(query, options).await
+                        });
+                    }
                     Some(Detour::Leader) => return Box::pin(self.read_from_leader(server, query, options)),
                     Some(Detour::PrimaryToken) => {
                         return Box::pin(self.query_with_primary_token(server, query, options));
@@ -162,6 +172,9 @@ impl Service {
                 (answer, _) => answer,
             };
             let answer = answer?;
+            if remote.is_none() && self.server.is_some() {
+                self.passed_on.count();
+            }
             if let Response::Query(r) = answer { Ok(r) } else { Err(unexpected(&answer)) }
         })
     }
@@ -302,6 +315,7 @@ impl Service {
             || !self.is_own(options.datacenter.as_deref())
             || self.needs_primary(server, &options.token)
             || server.consensus.is_stalled()
+            || self.may_go_back(server, options)
         {
             return None;
         }

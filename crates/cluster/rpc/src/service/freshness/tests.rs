@@ -95,6 +95,44 @@ async fn a_server_that_its_disk_keeps_from_following_passes_reads_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stale_reads_do_not_go_back_when_a_server_stops_passing_them_on() {
+    let world = World::start().await;
+    let (lagging, isolated) = (world.dc1(1), world.dc1(2));
+    lagging.service.servers.set(&[0, 2].map(|n| world.dc1(n).at));
+    lagging.service.servers.replace(world.dc1(0).at, isolated.at);
+    [lagging, isolated].into_iter().for_each(|server| world.cut_off(server));
+    world.dc1(0).service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
+    *lagging.consensus.is_stalled.lock() = true;
+    assert_eq!(finds(&lagging.service, None).await, Ok(true), "the leader answers");
+    *lagging.consensus.is_stalled.lock() = false;
+    assert!(lagging.service.query_now(&key(), &stale(None)).is_none());
+    let catches_up = async {
+        sleep(Duration::from_millis(500)).await;
+        lagging.hub.replace(world.dc1(0).hub.load().clone());
+    };
+    assert_eq!(tokio::join!(finds(&lagging.service, None), catches_up).0, Ok(true));
+    assert!(lagging.service.query_now(&key(), &stale(None)).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_cannot_catch_up_answers_stale_reads_again() {
+    let world = World::start().await;
+    let lagging = world.dc1(1);
+    lagging.service.servers.set(&[world.dc1(0).at]);
+    world.cut_off(lagging);
+    world.dc1(0).service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
+    // The second time, the leader has been silent for long.
+    for delay in [super::OVERTAKE_TIMEOUT, Duration::ZERO] {
+        *lagging.consensus.is_stalled.lock() = true;
+        assert_eq!(finds(&lagging.service, None).await, Ok(true));
+        *lagging.consensus.is_stalled.lock() = false;
+        let begun = Instant::now();
+        assert_eq!(finds(&lagging.service, None).await, Ok(false));
+        assert_eq!(begun.elapsed(), delay);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_held_stale_read_is_answered_as_soon_as_the_server_has_state() {
     let world = World::start().await;
     world.dc1(0).service.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
