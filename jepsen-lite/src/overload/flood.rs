@@ -2,14 +2,16 @@
 
 mod datagrams;
 mod grpc;
+mod http2;
 mod stream;
 
 use super::{
+    data::NAME,
     dns,
-    plan::{Load, Names, Options, Plan, Reader, Sources, Wait},
+    plan::{Load, Names, Options, Plan, Reader, Sources, Transport, Wait},
     request::{self, Request, SELECTORS, Template, UNKNOWN_ID},
     routes::Route,
-    stage::{DNS_PORT, GRPC_PORT, Stage},
+    stage::{DNS_PORT, GRPC_PORT, HTTPS_PORT, Stage},
 };
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
@@ -24,10 +26,17 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
+use tokio_rustls::{
+    TlsConnector,
+    client::TlsStream,
+    rustls::{ClientConfig, RootCertStore},
+};
 
 /// The source address of a flood from one caller.
 pub(super) const SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 3, 1);
 const MANY_SOURCES: usize = 32;
+/// The streams of an HTTP/2 connection.
+const STREAMS: usize = 10;
 /// How far the generator's priority is below that of the agents and the ordinary callers.
 const NICENESS: i32 = 5;
 /// The bytes that all connections may send per second, after their first requests.
@@ -99,6 +108,7 @@ pub(super) struct Flood {
     plan: Plan,
     agent: SocketAddr,
     messages: Messages,
+    tls: TlsConnector,
     tally: Mutex<Tally>,
 }
 
@@ -108,13 +118,20 @@ impl Flood {
         let at = |port| stage.address(stage.target, port);
         let (agent, messages) = match &stage.plan.load {
             Load::Http(route, options) => {
-                (stage.flooded().http(), Messages::Http(http(stage, route, *options)?))
+                let is_plain = stage.plan.transport == Transport::Http;
+                let agent = if is_plain { stage.flooded().http() } else { at(HTTPS_PORT) };
+                (agent, Messages::Http(http(stage, route, *options)?))
             }
             Load::Datagrams(names, rate) => (at(DNS_PORT), Messages::Datagrams(*names, *rate)),
             Load::DnsOverTcp(names) => (at(DNS_PORT), Messages::DnsOverTcp(*names)),
             Load::Grpc(call) => (at(GRPC_PORT), Messages::Grpc(grpc::Encoded::new(stage, *call)?)),
         };
-        Ok(Self { plan: stage.plan.clone(), agent, messages, tally: Mutex::default() })
+        let mut roots = RootCertStore::empty();
+        roots.add(stage.certificate.der().clone())?;
+        let mut tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        tls.alpn_protocols.extend((stage.plan.transport == Transport::Http2).then(|| b"h2".to_vec()));
+        let tls = Arc::new(tls).into();
+        Ok(Self { plan: stage.plan.clone(), agent, messages, tls, tally: Mutex::default() })
     }
 
     /// Floods the agent until `is_over`, which is due after `time`, and closes all connections. It lowers the priority of the calling thread for good.
@@ -125,7 +142,7 @@ impl Flood {
             let mut tasks = JoinSet::new();
             let callers =
                 if matches!(flood.messages, Messages::Datagrams(..)) { 1 } else { flood.plan.connections };
-            for n in 0..callers {
+            for n in (0..callers).step_by(flood.streams()) {
                 tasks.spawn(flood.clone().call(n, time));
             }
             while !is_over() {
@@ -142,21 +159,31 @@ impl Flood {
             // They arrive during the first half, so that they get different versions of the state.
             sleep((time / 2).mul_f64(n as f64 / self.plan.connections as f64)).await;
         }
-        let mut caller = Caller { flood: &self, n, round: 0, next: Instant::now() };
+        let caller = |n| Caller { flood: &self, n, round: 0, next: Instant::now() };
+        let mut callers: Vec<_> = (n..n + self.streams()).map(caller).collect();
         loop {
+            let caller = &mut callers[0];
             // An agent may close a connection of the flood at any time. The tally shows whether any got through.
             let _ended = match &self.messages {
-                Messages::Http(requests) => stream::http(&mut caller, requests).await,
-                Messages::DnsOverTcp(names) => stream::dns(&mut caller, *names).await,
+                Messages::Http(requests) if self.plan.transport == Transport::Http2 => {
+                    http2::requests(&mut callers, requests).await
+                }
+                Messages::Http(requests) => stream::http(caller, requests).await,
+                Messages::DnsOverTcp(names) => stream::dns(caller, *names).await,
                 Messages::Datagrams(names, rate) => datagrams::send(&self, *names, *rate).await,
-                Messages::Grpc(call) => grpc::calls(&mut caller, call).await,
+                Messages::Grpc(call) => grpc::calls(caller, call).await,
             };
             sleep(RECONNECT).await;
         }
     }
 
+    /// How many of the plan's connections share a socket.
+    fn streams(&self) -> usize {
+        if self.plan.transport == Transport::Http2 { STREAMS } else { 1 }
+    }
+
     fn source(&self, n: usize) -> SocketAddr {
-        let offset = if self.plan.sources == Sources::Many { n % MANY_SOURCES } else { 0 };
+        let offset = if self.plan.sources == Sources::Many { n / self.streams() % MANY_SOURCES } else { 0 };
         (Ipv4Addr::from_bits(SOURCE.to_bits() + offset as u32), 0).into()
     }
 }
@@ -208,6 +235,19 @@ impl Caller<'_> {
         let stream = socket.connect(self.flood.agent).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
+    }
+
+    async fn connect_tls(&self) -> Result<TlsStream<TcpStream>> {
+        Ok(self.flood.tls.connect(NAME.try_into()?, self.connect().await?).await?)
+    }
+
+    /// An HTTP/2 client whose windows are as small as a slow reader's socket buffer.
+    fn http2(&self) -> h2::client::Builder {
+        let is_slow = matches!(self.flood.plan.reader, Reader::Slow | Reader::Stalled);
+        let window = if is_slow { SIP.0 as u32 } else { 4 << 20 };
+        let mut builder = h2::client::Builder::new();
+        builder.initial_window_size(window).initial_connection_window_size(8 << 20).max_frame_size(1 << 20);
+        builder
     }
 
     /// Waits until a request of `bytes` may be sent, and counts it.

@@ -24,7 +24,6 @@ use anyhow::{Result, ensure};
 use callers::{Host, PROGRAMS};
 use flood::Flood;
 use monitor::{Memory, Standing};
-use plan::Load;
 use stage::{OTHER_HOST, Stage, joined};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -78,8 +77,7 @@ fn prepare(stage: &Stage<'_>) -> Result<Flood> {
 }
 
 fn observe(stage: &Stage<'_>, flood: Flood, times: Times) -> Result<Observations> {
-    let may_write = matches!(&stage.plan.load, Load::Http(route, _) if !route.is_read());
-    let state_before = may_write.then(|| monitor::state_bytes(stage)).transpose()?;
+    let state_before = stage.plan.load.is_write().then(|| monitor::state_bytes(stage)).transpose()?;
     let hosts = [Host::prepare(stage, stage.target)?, Host::prepare(stage, OTHER_HOST)?];
     let before = stage.wait(|| {
         let standing = Standing::read(stage)?;

@@ -62,6 +62,16 @@ pub struct Plan {
     /// Whether the flooded agent runs on one core.
     pub(super) is_pinned: bool,
     pub(super) has_acls: bool,
+    /// Applies to the routes of the HTTP API.
+    pub(super) transport: Transport,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Transport {
+    Http,
+    Https,
+    /// Over TLS, with several of the plan's connections as the streams of one.
+    Http2,
 }
 
 #[derive(Clone, Debug)]
@@ -134,6 +144,10 @@ pub(super) enum Call {
     BootstrapParams,
     WatchRoots,
     WatchServers,
+    /// For many identities.
+    Sign,
+    /// With a valid JWT, so that each call creates a token.
+    Login,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -207,7 +221,7 @@ impl Plan {
         let sources = dice.pick(&[(Sources::One, 4), (Sources::Many, 5), (Sources::Shared, shared)]);
         let most = if sources == Sources::Many { 400 } else { LEAKED };
         let connections = dice.pick(&[(40, 3), (100, 3), (most, 2)]);
-        let is_write = matches!(&load, Load::Http(route, _) if !route.is_read());
+        let is_write = load.is_write();
         let fast = if is_write { 16 } else { 4 };
         let reader = dice.pick(&[
             (Reader::Fast, fast),
@@ -217,11 +231,31 @@ impl Plan {
         ]);
         let has_acls = match &load {
             Load::Http(route, _) if route.path.starts_with("/v1/acl/") => true,
+            Load::Grpc(Call::Login) => true,
             load => load.names() != Some(Names::LostDatacenter) && dice.percent(25),
         };
         let has_rate_limits = dice.percent(if is_write { 35 } else { 15 });
         let is_pinned = dice.percent(25);
-        Ok(Self { seed, load, target, sources, connections, reader, has_rate_limits, is_pinned, has_acls })
+        let transport = match load {
+            Load::Http(_, options) => {
+                // The client's library limits a target to 64 KiB.
+                let fits = u32::from(options.filter != Some(Filter::Longest));
+                dice.pick(&[(Transport::Https, 1), (Transport::Http, 4), (Transport::Http2, fits)])
+            }
+            _ => Transport::Http,
+        };
+        Ok(Self {
+            seed,
+            load,
+            target,
+            sources,
+            connections,
+            reader,
+            has_rate_limits,
+            is_pinned,
+            has_acls,
+            transport,
+        })
     }
 
     /// A program on a client agent's host that has leaked its watches.
@@ -236,6 +270,7 @@ impl Plan {
             has_rate_limits: false,
             is_pinned: false,
             has_acls: false,
+            transport: Transport::Http,
         }
     }
 
@@ -288,10 +323,16 @@ fn grpc(dice: &mut Dice, target: Target) -> Load {
         (Call::BootstrapParams, on_servers),
         (Call::WatchRoots, on_servers),
         (Call::WatchServers, on_servers),
+        (Call::Sign, 3 * on_servers),
+        (Call::Login, 3 * on_servers),
     ]))
 }
 
 impl Load {
+    pub(super) fn is_write(&self) -> bool {
+        matches!(self, Self::Grpc(Call::Login)) || matches!(self, Self::Http(route, _) if !route.is_read())
+    }
+
     pub(super) fn names(&self) -> Option<Names> {
         match self {
             Self::Datagrams(names, _) | Self::DnsOverTcp(names) => Some(*names),
@@ -333,6 +374,7 @@ impl fmt::Display for Plan {
                     options.is_pretty.then(|| "pretty".to_owned()),
                     options.is_compressed.then(|| "gzip".to_owned()),
                     (!route.is_read()).then(|| format!("{:?} body", options.body)),
+                    (self.transport != Transport::Http).then(|| format!("{:?}", self.transport)),
                 ];
                 [head].into_iter().chain(details.into_iter().flatten()).chain([callers]).collect()
             }

@@ -1,7 +1,8 @@
 //! The agents and the mock of an overload run, on loopback addresses in a network namespace without a route out.
 
 use super::{
-    plan::{CONNECTIONS_PER_ADDRESS, Names, Plan, Target},
+    data::NAME,
+    plan::{CONNECTIONS_PER_ADDRESS, Names, Plan, Target, Transport},
     request::Request,
 };
 use crate::{
@@ -25,6 +26,7 @@ pub(super) const SERVERS: usize = 3;
 pub(super) const OTHER_HOST: usize = SERVERS + 1;
 pub(super) const DNS_PORT: u16 = 8600;
 pub(super) const GRPC_PORT: u16 = 8502;
+pub(super) const HTTPS_PORT: u16 = 8501;
 /// Takes connections and datagrams, and never answers. It is the only address that requests tell an agent to dial.
 pub(super) const MOCK: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 9, 1), 5300);
 /// Far above what the ordinary callers need, and far below a flood.
@@ -37,6 +39,10 @@ pub(super) struct Stage<'a> {
     /// The index of the flooded agent.
     pub(super) target: usize,
     pub(super) stop: &'a (dyn Fn() -> bool + Sync),
+    /// The self-signed certificate of the HTTPS port, for the name `flood`.
+    pub(super) certificate: rcgen::Certificate,
+    /// The settings of that port, if the plan uses it.
+    https: String,
     /// A datacenter whose server has stopped answering.
     lost: Option<Cluster>,
     _mock: (TcpListener, UdpSocket),
@@ -53,9 +59,21 @@ impl<'a> Stage<'a> {
             raft_multiplier: DEFAULT_MULTIPLIER,
             ..setup.clone()
         };
+        let cluster = Cluster::new(&setup, "")?;
+        let issued = rcgen::generate_simple_self_signed([NAME.to_owned()])?;
+        let (cert_file, key_file) = (setup.dir.join("https.pem"), setup.dir.join("https-key.pem"));
+        std::fs::write(&cert_file, issued.cert.pem())?;
+        std::fs::write(&key_file, issued.signing_key.serialize_pem())?;
+        let https = format!(
+            "tls {{ https {{ cert_file = \"{}\" key_file = \"{}\" }} }}\n",
+            cert_file.display(),
+            key_file.display()
+        );
         let mut stage = Self {
             plan,
-            cluster: Cluster::new(&setup, "")?,
+            cluster,
+            certificate: issued.cert,
+            https: if plan.transport == Transport::Http { String::new() } else { https },
             target: if plan.target == Target::Client { SERVERS } else { 0 },
             stop,
             lost: None,
@@ -105,8 +123,9 @@ impl<'a> Stage<'a> {
         };
         let recursors: Vec<_> = recursors.iter().map(SocketAddr::to_string).collect();
         let wan = if is_server { 8302 } else { -1 };
+        let https = if self.https.is_empty() { -1 } else { i32::from(HTTPS_PORT) };
         let mut text = format!(
-            "ports {{ dns = {DNS_PORT} grpc = {GRPC_PORT} serf_wan = {wan} }}\nrecursors = {recursors:?}\n\
+            "ports {{ dns = {DNS_PORT} grpc = {GRPC_PORT} serf_wan = {wan} https = {https} }}\nrecursors = {recursors:?}\n\
              limits {{ http_max_conns_per_client = {CONNECTIONS_PER_ADDRESS} {limits} }}\nconnect {{ enabled = true }}\n"
         );
         if is_server {
@@ -117,7 +136,7 @@ impl<'a> Stage<'a> {
                 if is_server { format!("initial_management = {MANAGEMENT:?}") } else { String::new() };
             text += &format!("acl {{ enabled = true default_policy = \"allow\" tokens {{ {token} }} }}\n");
         }
-        text
+        text + &self.https
     }
 
     /// Makes the flooded server the leader or a follower, as planned.

@@ -60,7 +60,7 @@ fn a_loop_of_recursors_ends() -> Result<()> {
 fn sessions_are_renewed_above_the_write_limit() -> Result<()> {
     is_harmless(
         868,
-        "PUT /v1/kv/{key} (kv_put), Small body, 100 connections, Fast readers, from many addresses to the leader, request_limits",
+        "PUT /v1/kv/{key} (kv_put), Small body, Https, 100 connections, Fast readers, from many addresses to the leader, request_limits",
     )
 }
 

@@ -1,25 +1,31 @@
 //! Floods of gRPC calls and xDS streams. A call ends with its first data, as when many proxies reconnect again and again.
 
-use super::{Caller, SIP};
+use super::Caller;
 use crate::overload::{
     data::{NAME, PROXY},
     dns,
-    plan::{Call, Names, Reader},
+    plan::{Call, Names},
     request::Request,
     stage::Stage,
 };
 use anyhow::{Context, Result};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use h2::client::SendRequest;
 use http::HeaderMap;
+use rcgen::{CertificateParams, KeyPair, SanType, SigningKey as _};
+use serde_json::json;
 
 const XDS: &str = "envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 const RESOURCE_EXHAUSTED: &str = "8";
+/// How many services ask for certificates.
+const IDENTITIES: usize = 400;
 
 /// A call with its requests.
 pub(super) struct Encoded {
     method: &'static str,
-    messages: Bytes,
+    /// The messages of each version of the call.
+    versions: Vec<Bytes>,
     /// How many messages are read before the call is ended.
     responses: usize,
 }
@@ -49,13 +55,50 @@ impl Encoded {
             Call::WatchServers => {
                 ("hashicorp.consul.serverdiscovery.ServerDiscoveryService/WatchServers", Vec::new())
             }
+            Call::Login => {
+                let request = [field(1, NAME.as_bytes()), field(2, bearer_token(stage)?.as_bytes())];
+                ("hashicorp.consul.acl.ACLService/Login", request.concat())
+            }
+            Call::Sign => {
+                let (domain, key) = (trust_domain(stage)?, KeyPair::generate()?);
+                let request = |n| Ok(frame(&field(1, signing_request(&domain, n, &key)?.as_bytes())).into());
+                let versions = (0..IDENTITIES).map(request).collect::<Result<_>>()?;
+                return Ok(Self {
+                    method: "hashicorp.consul.connectca.ConnectCAService/Sign",
+                    versions,
+                    responses: 1,
+                });
+            }
         };
         // A stream gets only the endpoints of clusters that it has been sent.
         let clusters = (call == Call::XdsEndpoints).then(|| discovery("cluster.v3.Cluster"));
-        let frame = |message: Vec<u8>| [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
-        let framed: Vec<_> = clusters.into_iter().chain([request]).map(frame).collect();
-        Ok(Self { method, messages: framed.concat().into(), responses: framed.len() })
+        let framed: Vec<_> = clusters.into_iter().chain([request]).map(|message| frame(&message)).collect();
+        Ok(Self { method, versions: vec![framed.concat().into()], responses: framed.len() })
     }
+}
+
+fn frame(message: &[u8]) -> Vec<u8> {
+    [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat()
+}
+
+fn signing_request(domain: &str, n: usize, key: &KeyPair) -> Result<String> {
+    let mut params = CertificateParams::default();
+    let id = format!("spiffe://{domain}/ns/default/dc/dc1/svc/{NAME}-{n}");
+    params.subject_alt_names.push(SanType::URI(id.try_into()?));
+    Ok(params.serialize_request(key)?.pem()?)
+}
+
+/// Creates an auth method, and returns a JWT that it accepts.
+fn bearer_token(stage: &Stage<'_>) -> Result<String> {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ED25519)?;
+    let config = json!({ "JWTValidationPubKeys": [key.public_key_pem()], "JWTSupportedAlgs": ["EdDSA"] });
+    let method = json!({ "Name": NAME, "Type": "jwt", "Config": config });
+    stage.wait(|| stage.send(stage.target, &Request::put("/v1/acl/auth-method", &method)))?;
+    let rule = json!({ "AuthMethod": NAME, "BindType": "service", "BindName": NAME });
+    stage.send(stage.target, &Request::put("/v1/acl/binding-rule", &rule))?;
+    let parts = [json!({ "alg": "EdDSA" }), json!({ "sub": NAME, "nbf": 1, "exp": u32::MAX })];
+    let signed = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes())?)))
 }
 
 fn trust_domain(stage: &Stage<'_>) -> Result<String> {
@@ -66,19 +109,19 @@ fn trust_domain(stage: &Stage<'_>) -> Result<String> {
     })
 }
 
-/// A protobuf field of fewer than 128 bytes.
+/// A protobuf field of bytes.
 fn field(number: u8, value: &[u8]) -> Vec<u8> {
-    assert!(value.len() < 128, "the length needs a second byte");
-    [&[number << 3 | 2, value.len() as u8], value].concat()
+    let (mut head, mut length) = (vec![number << 3 | 2], value.len());
+    while length >= 0x80 {
+        head.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    [&head[..], &[length as u8], value].concat()
 }
 
 /// Makes calls on one connection until it ends.
 pub(super) async fn calls(caller: &mut Caller<'_>, call: &Encoded) -> Result<()> {
-    let is_slow = matches!(caller.flood.plan.reader, Reader::Slow | Reader::Stalled);
-    let window = if is_slow { SIP.0 as u32 } else { 4 << 20 };
-    let mut builder = h2::client::Builder::new();
-    builder.initial_window_size(window).initial_connection_window_size(8 << 20).max_frame_size(1 << 20);
-    let (client, connection) = builder.handshake(caller.connect().await?).await?;
+    let (client, connection) = caller.http2().handshake(caller.connect().await?).await?;
     let repeat = async {
         loop {
             once(caller, client.clone(), call).await?;
@@ -91,11 +134,12 @@ pub(super) async fn calls(caller: &mut Caller<'_>, call: &Encoded) -> Result<()>
 }
 
 async fn once(caller: &mut Caller<'_>, client: SendRequest<Bytes>, call: &Encoded) -> Result<()> {
-    caller.begin(call.messages.len()).await;
+    let messages = &call.versions[(caller.n + caller.round) % call.versions.len()];
+    caller.begin(messages.len()).await;
     let request = http::Request::post(format!("http://flood/{}", call.method));
     let request = request.header("content-type", "application/grpc").header("te", "trailers").body(())?;
     let (response, mut requests) = client.ready().await?.send_request(request, false)?;
-    requests.send_data(call.messages.clone(), call.method != XDS)?;
+    requests.send_data(messages.clone(), call.method != XDS)?;
     let first = async {
         let (head, mut body) = response.await?.into_parts();
         Ok((head, body.data().await.transpose()?, body))

@@ -6,24 +6,27 @@ use crate::{
     cluster::MANAGEMENT,
     overload::{
         dns,
-        plan::{Names, Options, Wait},
+        plan::{Names, Options, Transport, Wait},
         request::Request,
     },
 };
 use anyhow::{Result, ensure};
-use tokio::{
-    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
-    net::TcpStream,
-};
+use bytes::Bytes;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 const BUFFER_BYTES: usize = 128 << 10;
 
-type Stream = BufReader<TcpStream>;
+trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 
-/// A request, split where a blocking query has its index.
+type Stream = BufReader<Box<dyn Socket>>;
+
+/// A request. The target of a blocking query ends where its index goes.
 pub(super) struct Encoded {
-    start: String,
-    rest: String,
+    pub(super) method: String,
+    target: String,
+    pub(super) headers: Vec<(&'static str, String)>,
+    pub(super) body: Bytes,
     is_blocking: bool,
 }
 
@@ -35,34 +38,49 @@ impl Encoded {
             Wait::Events => request.with("watch=sse"),
             Wait::Blocking | Wait::Leaked => request.with("index="),
         };
-        let encoding = if options.is_compressed { "Accept-Encoding: gzip\r\n" } else { "" };
-        let token = if has_acls { format!("X-Consul-Token: {MANAGEMENT}\r\n") } else { String::new() };
-        let length = body.len();
-        let rest =
-            format!(" HTTP/1.1\r\nHost: flood\r\n{encoding}{token}Content-Length: {length}\r\n\r\n{body}");
-        Self { start: format!("{method} {target}"), rest, is_blocking }
+        let mut headers = vec![("content-length", body.len().to_string())];
+        headers.extend(options.is_compressed.then(|| ("accept-encoding", "gzip".to_owned())));
+        headers.extend(has_acls.then(|| ("x-consul-token", MANAGEMENT.to_owned())));
+        Self { method, target, headers, body: body.into(), is_blocking }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.target.len() + self.body.len()
+    }
+
+    pub(super) fn target(&self, index: u64) -> String {
+        if self.is_blocking { format!("{}{index}", self.target) } else { self.target.clone() }
     }
 
     async fn write(&self, stream: &mut Stream, index: u64) -> std::io::Result<()> {
-        let index = if self.is_blocking { index.to_string() } else { String::new() };
-        let parts = [self.start.as_str(), &index, &self.rest];
-        if self.start.len() + self.rest.len() < BUFFER_BYTES {
-            return stream.write_all(parts.concat().as_bytes()).await;
+        let headers: String =
+            self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let head = format!("{} {} HTTP/1.1\r\nhost: flood\r\n{headers}\r\n", self.method, self.target(index));
+        if self.bytes() < BUFFER_BYTES {
+            stream.write_all(&[head.as_bytes(), &self.body].concat()).await?;
+        } else {
+            stream.write_all(head.as_bytes()).await?;
+            stream.write_all(&self.body).await?;
         }
-        for part in parts {
-            stream.write_all(part.as_bytes()).await?;
-        }
-        Ok(())
+        stream.flush().await
     }
+}
+
+async fn connect(caller: &Caller<'_>) -> Result<Stream> {
+    let socket: Box<dyn Socket> = match caller.flood.plan.transport {
+        Transport::Http => Box::new(caller.connect().await?),
+        Transport::Https | Transport::Http2 => Box::new(caller.connect_tls().await?),
+    };
+    Ok(BufReader::with_capacity(BUFFER_BYTES, socket))
 }
 
 /// Sends HTTP requests on one connection until it ends.
 pub(super) async fn http(caller: &mut Caller<'_>, requests: &[Encoded]) -> Result<()> {
-    let mut stream = BufReader::with_capacity(BUFFER_BYTES, caller.connect().await?);
+    let mut stream = connect(caller).await?;
     let mut index = 0;
     loop {
         let request = &requests[(caller.n + caller.round) % requests.len()];
-        caller.begin(request.start.len() + request.rest.len()).await;
+        caller.begin(request.bytes()).await;
         // An agent may refuse a request without reading it all, so a response can follow a failed write.
         let written = request.write(&mut stream, index).await;
         let head = caller.response(read_head(&mut stream)).await?;
@@ -84,7 +102,7 @@ pub(super) async fn http(caller: &mut Caller<'_>, requests: &[Encoded]) -> Resul
     }
 }
 
-fn count(caller: &Caller<'_>, head: &Head, body: &[u8]) {
+pub(super) fn count(caller: &Caller<'_>, head: &Head, body: &[u8]) {
     let mut tally = caller.flood.tally.lock();
     match head.status {
         200 => tally.served += 1,
@@ -105,7 +123,7 @@ fn count(caller: &Caller<'_>, head: &Head, body: &[u8]) {
 pub(super) async fn dns(caller: &mut Caller<'_>, names: Names) -> Result<()> {
     /// Queries are pipelined, because one response fits into the socket's buffer.
     const PIPELINED: usize = 32;
-    let mut stream = BufReader::with_capacity(BUFFER_BYTES, caller.connect().await?);
+    let mut stream = connect(caller).await?;
     loop {
         let mut queries = Vec::new();
         for _ in 0..PIPELINED {
