@@ -118,8 +118,7 @@ export async function show({ signal }) {
   live('internal/ui/failing', {}, (failing, filtered) => {
     renew(checks, broken(failing, everything && !filtered));
     update({ failing, complete: everything && !filtered });
-    // Servers of earlier releases refuse the request, and have no minimums.
-    if (failing.length) showBelowMinimum(below, signal).catch(() => replace(below));
+    if (failing.length) showBelowMinimum(below, signal).catch(fail(below));
     else replace(below);
   }, fail(checks, tiles.nodes, tiles.services), signal);
   live('internal/ui/mesh', {}, (mesh, filtered) => {

@@ -169,5 +169,11 @@ fn deletions_of_another_primary_wait_for_its_backup_or_an_operator() -> Result<(
     run(cluster.node("server1")?, "", &["snapshot", "restore", &backup])?;
     wait_for_replica(&cluster, &["k1", "k2"], true)?;
     run(cluster.node("server1")?, "", &["snapshot", "restore", &newer])?;
-    wait_for_replica(&cluster, &["k2"], false)
+    wait_for_replica(&cluster, &["k2"], false)?;
+
+    let path = format!("/v1/operator/federation/primary?trust-domain={domain}");
+    ensure!(cluster.node("server2")?.call("PUT", &path, "").body.trim() == r#"{"Confirmed":true}"#);
+    cluster.node_mut("server1")?.kill();
+    ensure!(cluster.node("server2")?.call("PUT", &path, "").body.trim() == r#"{"Confirmed":false}"#);
+    Ok(())
 }

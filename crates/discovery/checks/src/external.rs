@@ -35,6 +35,8 @@ use types::{
 
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+/// How often the servers are asked for the services below their minimum, while an instance may be deregistered but none is due.
+const MINIMUM_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum jitter of a check's first probe. It is short, so that checks reassigned from another agent resume quickly.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(5);
 const RUNNING_MAX: usize = 2048;
@@ -80,6 +82,7 @@ pub fn start(settings: Settings, ports: Ports, metrics: &Metrics) {
         running: BTreeMap::new(),
         digest: None,
         next_heartbeat: Instant::now(),
+        next_minimum: Instant::now(),
         assigned: metrics.gauge("external_checks.assigned", &[]),
     };
     tasks.spawn("external checks", until(tasks.shutdown().clone(), checker.run()));
@@ -112,6 +115,7 @@ struct Checker {
     running: BTreeMap<(Tenancy, NodeName, CheckId), Running>,
     digest: Option<u64>,
     next_heartbeat: Instant,
+    next_minimum: Instant,
     assigned: Gauge,
 }
 
@@ -152,10 +156,12 @@ impl Checker {
         if let Some(rows) = checks {
             self.assign(&rows);
         }
-        self.postpone_below_minimum().await;
-        let now = self.probes.started.elapsed();
-        let results: Vec<_> =
-            self.running.values().filter_map(|running| running.check.lock().pending(now)).collect();
+        let mut results = self.pending();
+        if results.iter().any(|result| result.deregisters) || Instant::now() >= self.next_minimum {
+            self.postpone_below_minimum().await;
+            self.next_minimum = Instant::now() + MINIMUM_INTERVAL;
+            results = self.pending();
+        }
         for batch in results.chunks(RESULTS_MAX) {
             self.report(batch).await?;
         }
@@ -165,7 +171,13 @@ impl Checker {
         Ok(())
     }
 
-    /// Restarts the deregistration timers of the services that are below their minimum of healthy instances, or may be.
+    fn pending(&self) -> Vec<CheckResult> {
+        let now = self.probes.started.elapsed();
+        self.running.values().filter_map(|running| running.check.lock().pending(now)).collect()
+    }
+
+    /// Restarts the deregistration timers of the services that are below their minimum of healthy instances, or may be. The response lacks none
+    /// of the assigned services, because a checker must be allowed to read all of its partition.
     async fn postpone_below_minimum(&self) {
         let checks = || self.running.values().map(|running| running.check.lock());
         if !checks().any(|check| check.threatened_service().is_some()) {

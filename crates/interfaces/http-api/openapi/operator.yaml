@@ -147,7 +147,7 @@ operations:
     params:
       trust-domain!: string | The trust domain of the new primary.
     responses:
-      "200": boolean | Always true.
+      "200": AcceptedPrimary | The trust domain is stored.
   GET /v1/operator/format:
     id: operator_format
     summary: Read the storage format that limits a rollback
@@ -354,6 +354,10 @@ objects:
       Index!: uint64 | Last index of the primary that was replicated.
       LagMs!: number? | Milliseconds since it was last known to be current.
       LastError!: string | The last error.
+  AcceptedPrimary:
+    about: The outcome of accepting a primary datacenter.
+    fields:
+      Confirmed!: boolean | Whether the primary has that trust domain. False if it is unreachable or has no CA.
   FormatReport:
     about: The storage formats of a datacenter.
     fields:

@@ -23,11 +23,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use overload::current;
 use rpc::{Pace, Poller};
-use std::{
-    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 use types::{
     SecretToken, Str, Tenancy,
@@ -226,7 +222,7 @@ async fn stream_changes(server: &Shared, mut plan: Read, mut query: ChangesQuery
 async fn stream_results(server: &Arc<Shared>, mut plan: Read, events: &Events) {
     let mut last_sent = plan.options.min_index;
     // A restore into new servers can give other rows the same index.
-    let (hasher, mut last_hash) = (BuildHasherDefault::<DefaultHasher>::new(), None);
+    let (hasher, mut last_hash) = (ahash::RandomState::new(), None);
     let mut is_known = |body: &Bytes| {
         let hash = hasher.hash_one(body);
         last_hash.replace(hash).is_none_or(|last| last == hash)

@@ -90,6 +90,8 @@ impl<R> Duties<'_, R> {
             if writes.iter().any(marks_failure) && !self.trusts_failures().await? {
                 writes.retain(|write| !marks_failure(write));
             }
+            // Bad news goes first, because many new nodes may be waiting for space.
+            writes.sort_by_cached_key(|(name, _)| claims.is_alive(name));
             let changes: Vec<_> = writes.iter().map(|(name, write)| (name.clone(), change(write))).collect();
             let refused = self.write_all(writes).await?;
             for (member, change) in changes {
@@ -105,6 +107,10 @@ impl<R> Duties<'_, R> {
                 tracing::debug!(%node, %why, "catalog entries of a member changed meanwhile, reconciling it again");
             }
             last_errors = refused;
+            // Each of them has had all attempts before, and gets another one soon.
+            if nodes.keys().all(|name| logged.contains(name)) {
+                break;
+            }
         }
         self.refused.entry(owner.clone()).or_default().extend(nodes);
         for (node, why) in last_errors.into_iter().filter(|(node, _)| !logged.contains(node)) {

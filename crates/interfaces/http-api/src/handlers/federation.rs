@@ -59,13 +59,14 @@ pub(crate) fn accept_primary<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<
         if domain.is_empty() {
             return Err(HttpError::bad_request("Missing trust-domain"));
         }
-        if let Some(found) =
-            primary_trust_domain(ctx).await.filter(|found| !found.eq_ignore_ascii_case(domain))
-        {
+        let found = primary_trust_domain(ctx).await;
+        if let Some(found) = found.as_ref().filter(|found| !found.eq_ignore_ascii_case(domain)) {
             return Err(HttpError::bad_request(format!("The primary has another trust domain: {found}")));
         }
         let command = Command::Primary(PrimaryCommand::Accept(types::Str::new(domain)));
-        configure(ctx, command).await.map(|_| Reply::bool(true))
+        configure(ctx, command)
+            .await
+            .map(|_| Reply::json(json!({ "Confirmed": found.is_some() }).to_string()))
     })
 }
 

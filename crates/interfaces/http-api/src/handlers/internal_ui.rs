@@ -95,9 +95,13 @@ pub(crate) fn show_failing(read: &Read, response: &QueryResponse) -> Reply {
 pub(crate) fn below_minimum<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let options = QueryOptions { min_index: 0, ..query_options(ctx, Family::Other)? };
-        let QueryResult::BelowMinimum(mut rows) = ask(ctx, Query::BelowMinimum(None), &options).await?.result
-        else {
-            return Err(unexpected());
+        let answer = ctx.server.query.query(Query::BelowMinimum(None), options).await;
+        let mut rows = match answer.map(|response| response.result) {
+            Ok(QueryResult::BelowMinimum(rows)) => rows,
+            Ok(_) => return Err(unexpected()),
+            // Servers that do not know the query store no minimum either.
+            Err(types::RequestError::Malformed(_)) => Vec::new(),
+            Err(error) => return Err(error.into()),
         };
         rows.retain(|row| row.tenancy == ctx.tenancy());
         Ok(Reply::json(objects(&rows, |object, row| {

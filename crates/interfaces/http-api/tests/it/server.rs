@@ -429,6 +429,17 @@ async fn a_watch_by_events_survives_failures_and_a_restored_state() {
 }
 
 #[tokio::test]
+async fn a_watch_by_events_shows_other_rows_at_the_same_index() {
+    let s = server().await;
+    let mut c = s.connect().await;
+    c.send("GET", "/v1/health/service/web?watch=sse&wait=10ms&dc=dc1", &[], b"").await;
+    c.until("id: 5\nevent: change\n").await;
+    c.until("\n:\n\n").await;
+    s.state.instances.store(20, std::sync::atomic::Ordering::SeqCst);
+    c.until("id: 5\nevent: change\n").await;
+}
+
+#[tokio::test]
 async fn large_responses_are_compressed_on_request() {
     let s = server().await;
     s.state.instances.store(20, std::sync::atomic::Ordering::SeqCst);

@@ -72,6 +72,12 @@ struct Replication {
     last_error: String,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Accepted {
+    confirmed: bool,
+}
+
 /// Formats a duration as `1.25ms` or `3.0s`, or `-` if it is unknown.
 fn span(ms: Option<f64>) -> String {
     match ms {
@@ -91,10 +97,19 @@ fn federation(session: &mut Context<'_, '_>) -> Outcome {
     let client = session.client()?;
     if let Some(domain) = session.flags.given("accept-primary").map(str::to_owned) {
         let query = client.scoped(Params::new().with("trust-domain", &domain));
-        client
-            .put("/v1/operator/federation/primary", query, "")
-            .map_err(Failure::request("Error accepting the primary"))?;
-        session.io.say(format!("Deletions are replicated from the primary with the trust domain {domain}"));
+        let answer = client.put("/v1/operator/federation/primary", query, "");
+        let accepted: Accepted =
+            answer.and_then(|a| a.json()).map_err(Failure::request("Error accepting the primary"))?;
+        if accepted.confirmed {
+            session
+                .io
+                .say(format!("Deletions are replicated from the primary with the trust domain {domain}"));
+        } else {
+            session.io.warn(format!(
+                "Warning: the primary did not confirm the trust domain {domain}, because it is unreachable or has no CA.\n\
+                 Deletions are replicated only if it has that one. Check with `praetor operator federation` when it is back."
+            ));
+        }
         return Ok(());
     }
     let answer = client.get("/v1/operator/federation", client.scoped(Params::new()));

@@ -101,6 +101,19 @@ async function failedServer(t) {
   });
 }
 
+/** The overview names a service that is below its minimum, and says when it cannot find out. */
+async function belowMinimum(t) {
+  await t.put('agent/service/register', { Name: '0-scarce', MinHealthPercent: 50, Check: { Name: 'down', TTL: '1h', Status: 'critical' } });
+  await played(t, (path) => path === 'internal/ui/below-minimum' && { status: 500, body: 'out of order' }, async () => {
+    await t.goto('overview');
+    await t.sees('below-minimum: 500 out of order');
+  });
+  await t.goto('services');
+  await t.goto('overview');
+  await t.sees(/0-scarce\s+✕\s+is below its minimum with 0 of 1 instances healthy/);
+  await t.put('agent/service/deregister/0-scarce', {});
+}
+
 /** The selectors in the header always match the current location. */
 async function whereOneIs(t) {
   await t.put('namespace', { Name: 'team' });
@@ -388,6 +401,7 @@ export async function outages(t) {
   await noLeader(t);
   await silence(t);
   await failedServer(t);
+  await belowMinimum(t);
   await whereOneIs(t);
   await timesGoOn(t);
   await oneHealth(t);
