@@ -65,6 +65,14 @@ fn sessions_are_renewed_above_the_write_limit() -> Result<()> {
 }
 
 #[test]
+fn excess_streams_are_told_when_to_return() -> Result<()> {
+    is_harmless(
+        6,
+        "GET /v1/catalog/services (catalog_services), stale, pretty, Http2, 250 connections, Slow readers, from one address to the client",
+    )
+}
+
+#[test]
 fn leaked_watches_leave_room_for_checks_and_renewals() -> Result<()> {
     is_harmless(
         31,

@@ -14,6 +14,7 @@ mod flights;
 mod hot;
 mod limits;
 mod lookups;
+mod newest;
 mod recursor;
 mod relay;
 mod resolve;

@@ -4,6 +4,7 @@ use crate::{
     agent_cache::Key,
     flights::Role,
     limits::{Class, Client},
+    newest::Slot,
     server::Shared,
 };
 use dns::{DnsConfig, Lookup};
@@ -11,16 +12,19 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::time::timeout;
 use types::{
     RequestError,
-    query::{Consistency, QueryResult},
+    query::{Consistency, QueryResponse, QueryResult},
 };
 
 /// Timeout of a catalog query. DNS clients give up earlier.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A result of this size is replaced by a newer one while its queries wait.
+const SHARED_BYTES: usize = 1 << 20;
 
 /// The result of a read, which merged queries share.
 #[derive(Clone)]
 pub(crate) struct Read {
-    result: Result<Arc<QueryResult>, RequestError>,
+    result: Result<Arc<Slot<QueryResult>>, RequestError>,
+    bytes: usize,
     /// The address of the client for which the servers were asked.
     address: Option<IpAddr>,
 }
@@ -36,8 +40,9 @@ pub(crate) async fn ask(
     let _slot = shared.wait_for(class, client)?;
     let read = timeout(LOOKUP_TIMEOUT, merged(shared, lookup, config, client)).await.ok()?;
     // Each query copies the rows and builds records from them.
-    overload::current::turn_if_costly(read.result.as_deref().map_or(0, rpc::response_bytes)).await.ok()?;
-    Some(read.result.map(Arc::unwrap_or_clone))
+    overload::current::turn_if_costly(read.bytes).await.ok()?;
+    let result = read.result.map(|slot| slot.get());
+    Some(result.map(Arc::unwrap_or_clone))
 }
 
 async fn merged(shared: &Shared, lookup: &Lookup, config: &DnsConfig, client: Client) -> Read {
@@ -66,5 +71,10 @@ async fn read(shared: &Shared, lookup: &Lookup, config: &DnsConfig, address: Opt
     {
         shared.agent_cache.insert(lookup, response, shared.seed());
     }
-    Read { result: result.map(|response| Arc::new(response.result)), address }
+    let bytes = result.as_ref().map_or(0, |response| rpc::response_bytes(&response.result));
+    let result = result.map(|QueryResponse { meta, result }| match bytes >= SHARED_BYTES {
+        true => shared.large_results.share(Key::of(lookup), meta.index, result),
+        false => Slot::new(meta.index, result),
+    });
+    Read { result, bytes, address }
 }

@@ -115,7 +115,11 @@ impl Connection {
         self.dispatcher.shared.agent.http2_request();
         let slot = self.take_slot(&parts);
         let mut response = match slot {
-            Err(text) => closing(StatusCode::TOO_MANY_REQUESTS, text),
+            Err(text) => {
+                let mut refusal = closing(StatusCode::TOO_MANY_REQUESTS, text);
+                refusal.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+                refusal
+            }
             Ok(_) if parts.headers.len() > HEADERS_MAX => oversized_head(),
             Ok(_) => guarded(answer(&self.dispatcher, parts, body, self.peer, &self.shutdown))
                 .await
