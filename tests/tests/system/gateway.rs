@@ -36,6 +36,8 @@ struct Agent {
     dir: TempDir,
     ports: Vec<u16>,
     federates: bool,
+    /// More settings for the next start.
+    hcl: &'static str,
 }
 
 impl Agent {
@@ -47,7 +49,7 @@ impl Agent {
             let made = clean_command(&binary).arg("tls").args(args).current_dir(dir.path()).output()?;
             ensure!(made.status.success(), "{args:?}: {}", String::from_utf8_lossy(&made.stderr));
         }
-        let mut this = Self { child: None, binary, dir, ports: free_ports(5)?, federates };
+        let mut this = Self { child: None, binary, dir, ports: free_ports(5)?, federates, hcl: "" };
         this.run()?;
         Ok(this)
     }
@@ -82,7 +84,7 @@ impl Agent {
                 "-grpc-tls-port",
                 "-1",
                 "-hcl",
-                connect,
+                &format!("{connect}\n{}", self.hcl),
             ])
             .current_dir(self.dir.path());
         for (flag, port) in flags.iter().zip(&self.ports) {
@@ -432,6 +434,34 @@ fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
         )?;
         stream.read_to_end(&mut Vec::new())?;
     }
+    ensure!(!old.logged().contains("has taken over"), "{}", old.logged());
+    ensure!(read_text(&mut tls_client(old.addr, &name)?, 3)? == "one");
+    Ok(())
+}
+
+#[test]
+fn a_new_process_whose_token_reads_no_service_does_not_take_over() -> Result<()> {
+    let mut agent = Agent::start(false)?;
+    agent.hcl = r#"acl { enabled = true default_policy = "allow" tokens { initial_management = "root" } }"#;
+    agent.child = None;
+    agent.run()?;
+    let create = |path, body: Value| {
+        let answer =
+            || Some(call(agent.http(), "PUT", path, &body.to_string(), "root")).filter(|it| it.status == 200);
+        anyhow::Ok(serde_json::from_str::<Value>(&wait_for(path, answer)?.0.body)?)
+    };
+    create(
+        "/v1/acl/policy",
+        json!({ "Name": "narrow", "Rules": r#"service_prefix "web" { policy = "deny" }"# }),
+    )?;
+    let token = create("/v1/acl/token", json!({ "Policies": [{ "Name": "narrow" }] }))?;
+    let token = format!("-token={}", token["SecretID"].as_str().context("no secret")?);
+    let socket = format!("-hot-restart-socket={}", agent.dir.path().join("hot").display());
+    let old = Gateway::start(&agent, &[&socket])?;
+    let name = moves_to(&agent, &old, "one")?;
+    let new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &token])?;
+    wait_for("the refusal", || new.logged().contains("not taking over").then_some(()))
+        .with_context(|| new.logged())?;
     ensure!(!old.logged().contains("has taken over"), "{}", old.logged());
     ensure!(read_text(&mut tls_client(old.addr, &name)?, 3)? == "one");
     Ok(())

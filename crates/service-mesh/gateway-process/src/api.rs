@@ -95,6 +95,16 @@ impl Agent {
         Ok(())
     }
 
+    /// Whether ACLs filter the list of services.
+    pub(crate) async fn hides_services(&self) -> Result<bool, ClientError> {
+        let client = self.api.client();
+        let query = [client.tenancy(), vec![("stale", String::new())]].concat();
+        let response = client.call(Method::GET, "/v1/catalog/services", &query, "", REQUEST_TIMEOUT).await?;
+        let is_filtered =
+            response.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true");
+        response.ok().map(|_| is_filtered)
+    }
+
     /// Undoes [`Self::register`]. Returns whether there was a registration to remove.
     pub(crate) async fn deregister(&self) -> Result<bool, ClientError> {
         if !self.registered.swap(false, Relaxed) {

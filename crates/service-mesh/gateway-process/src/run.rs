@@ -56,6 +56,7 @@ pub fn run(
             overrides,
             tasks: threads.tasks.clone(),
             has_failed: SetOnce::new(),
+            is_replacing: process.has_predecessor().into(),
         };
         Ok(serve(process, &source).await?)
     })?
@@ -68,9 +69,8 @@ async fn serve(process: Process, source: &Source) -> Result<(), RunError> {
         tracing::warn!(%error, "cannot notify the service manager");
         ServiceManager::default()
     });
-    let has_predecessor = process.has_predecessor();
     let follow = async {
-        let Err(error) = source.follow(has_predecessor).await;
+        let Err(error) = source.follow().await;
         error
     };
     let announce = async {

@@ -8,6 +8,7 @@ use crate::{
     catalog::{AgentApi as _, CatalogWatcher},
     metrics::Metrics,
     overrides::Overrides,
+    routes::Kind,
 };
 use api_client::ClientError;
 use poll::Backoff;
@@ -17,7 +18,10 @@ use runtime::{RngSeed, Tasks};
 use std::{
     collections::BTreeSet,
     convert::Infallible,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 use tokio::{
@@ -41,6 +45,8 @@ pub(crate) struct Source {
     pub(crate) tasks: Tasks,
     /// Set once fetching the proxy's configuration from the agent has failed repeatedly.
     pub(crate) has_failed: SetOnce<()>,
+    /// Whether the process of a hot restart still serves, and so the next configuration would replace it.
+    pub(crate) is_replacing: AtomicBool,
 }
 
 /// Why the proxy's configuration could not be fetched from the agent.
@@ -53,9 +59,9 @@ enum FetchError {
 
 impl Source {
     /// Watches and applies the proxy's configuration. Returns only if the first configuration is unusable.
-    ///
-    /// Set `has_predecessor` after a hot restart, so that failed catalog queries do not drop the routes that the old process serves.
-    pub(crate) async fn follow(&self, has_predecessor: bool) -> Result<Infallible, RunError> {
+    pub(crate) async fn follow(&self) -> Result<Infallible, RunError> {
+        // Failed catalog queries must not drop the routes that the old process serves.
+        let has_predecessor = self.is_replacing.load(Relaxed);
         // The catalog fallback only builds routes for the default partition.
         let is_in_partition = self
             .agent
@@ -105,8 +111,29 @@ impl Source {
         mut resources: Vec<Resource>,
         mut omitted: BTreeSet<String>,
     ) -> Result<(), RunError> {
-        self.metrics.set_routes(self.overrides.apply(&mut resources, &mut omitted));
+        let routes = self.overrides.apply(&mut resources, &mut omitted);
+        let has_services = routes.by_cluster.values().any(|route| route.kind == Kind::LocalService);
+        if !has_services && self.is_replacing.load(Relaxed) && self.hides_services().await {
+            tracing::warn!(
+                "not taking over without routes to services: the token lacks service:read or node:read"
+            );
+            return Ok(());
+        }
+        self.is_replacing.store(false, Relaxed);
+        self.metrics.set_routes(routes);
         self.plans.replace(&resources, omitted).await
+    }
+
+    /// Whether ACLs hide any service from the gateway's token. Waits until the agent has said so.
+    async fn hides_services(&self) -> bool {
+        let mut backoff = BACKOFF;
+        loop {
+            match self.agent.hides_services().await {
+                Ok(hides) => return hides,
+                Err(error) => tracing::debug!(%error, "cannot list the services"),
+            }
+            sleep(backoff.advance()).await;
+        }
     }
 
     /// Waits for a proxy configuration whose hash differs from `hash`. Returns `None` once the agent has offered none for `timeout`.
