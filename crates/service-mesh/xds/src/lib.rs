@@ -8,6 +8,7 @@
 //! look inside resources.
 
 mod proxy_snapshot;
+mod refresh;
 mod server;
 mod service;
 mod status;

@@ -6,7 +6,11 @@ use crate::{
     watches::{Subscriber, Subscription},
 };
 use mesh::{Input, InputSource, InputValue, Proxy, Resources, configure};
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 use tokio::{sync::watch, time::Instant};
 use types::{RequestError, SecretToken, Str};
 
@@ -15,6 +19,8 @@ use types::{RequestError, SecretToken, Str};
 const INPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between rebuilds, which batches changes.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
+/// How long a change of config entries waits until the proxy's other inputs are known to be as new.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A proxy's subscriptions to its inputs. Each carries its start time for as long as it is waiting for its first result.
 ///
@@ -51,6 +57,14 @@ impl Subscriptions {
         }
     }
 
+    /// Has the inputs with config entries read again, and waits for that until `end`.
+    async fn refresh(&self, end: Instant) {
+        let reads: Vec<_> = self.0.values().filter_map(|(subscription, _)| subscription.refresh()).collect();
+        for read in reads {
+            let _ = tokio::time::timeout_at(end, read).await;
+        }
+    }
+
     /// The start time of each watch that has not delivered a value yet.
     fn missing(&self) -> impl Iterator<Item = Instant> {
         self.0.values().filter_map(|(_, since)| *since)
@@ -77,6 +91,8 @@ pub(crate) struct ProxySnapshot {
     pub(crate) resources: Option<Resources>,
     /// When to stop waiting for the watches that have not delivered a value yet.
     awaited: Option<Instant>,
+    /// Until when configurations are held back, because config entries keep changing while they are read.
+    held_until: Option<Instant>,
     /// Whether the last rebuild was incomplete, so that `resources` may be out of date.
     pub(crate) is_stale: bool,
 }
@@ -94,6 +110,7 @@ impl ProxySnapshot {
             config_error: None,
             resources: None,
             awaited: None,
+            held_until: None,
             is_stale: false,
         }
     }
@@ -117,6 +134,10 @@ impl ProxySnapshot {
     /// Rebuilds the configuration after a short batching delay. Call it after [`Self::changed`].
     pub(crate) async fn follow(&mut self) -> Result<bool, RequestError> {
         tokio::time::sleep(BATCH_DELAY).await;
+        if self.subscriber.has_new_entries.swap(false, SeqCst) {
+            let end = *self.held_until.get_or_insert_with(|| Instant::now() + REFRESH_TIMEOUT);
+            Box::pin(self.inputs.refresh(end)).await;
+        }
         self.update().await
     }
 
@@ -160,9 +181,17 @@ impl ProxySnapshot {
                 break configured.resources;
             }
         };
+        // The change that set the flag also wakes this proxy again.
+        let may_be_partial = self.subscriber.has_new_entries.load(SeqCst)
+            && self.held_until.is_none_or(|end| Instant::now() < end);
         self.authorize().await?;
         self.awaited = self.inputs.awaited();
-        self.is_stale = self.awaited.is_some() || built.is_none();
+        self.is_stale = self.awaited.is_some() || built.is_none() || may_be_partial;
+        if may_be_partial {
+            self.held_until.get_or_insert_with(|| Instant::now() + REFRESH_TIMEOUT);
+            return Ok(false);
+        }
+        self.held_until = None;
         if self.awaited.is_some() {
             return Ok(false);
         }

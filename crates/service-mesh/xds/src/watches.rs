@@ -1,6 +1,10 @@
 //! Watches on the inputs of proxy configurations, shared by all proxies with the same token and input.
 
-use crate::{Agent, watch_tasks::WatchTasks};
+use crate::{
+    Agent,
+    refresh::{Refresh, has_entries},
+    watch_tasks::WatchTasks,
+};
 use mesh::{Input, InputValue};
 use parking_lot::Mutex;
 use poll::Backoff;
@@ -10,7 +14,10 @@ use std::{
     collections::{HashMap, HashSet},
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{
+            AtomicBool,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     time::Duration,
 };
@@ -58,11 +65,13 @@ pub(crate) struct Subscriber {
     proxy: Str,
     /// Notified of each result that affects the proxy.
     pub(crate) changed: Notify,
+    /// Set before the proxy can see a change of an input that has config entries.
+    pub(crate) has_new_entries: AtomicBool,
 }
 
 impl Subscriber {
     pub(crate) fn new(proxy: Str) -> Arc<Self> {
-        Arc::new(Self { proxy, changed: Notify::new() })
+        Arc::new(Self { proxy, changed: Notify::new(), has_new_entries: AtomicBool::new(false) })
     }
 }
 
@@ -88,11 +97,14 @@ struct Entry {
     /// Proxies to wake when the value changes.
     waiting: Mutex<Vec<Weak<Subscriber>>>,
     task: OnceLock<AbortHandle>,
+    /// Only an input with config entries has one.
+    refresh: Option<Arc<Refresh>>,
 }
 
 impl Entry {
     fn new(input: Arc<Input>) -> Arc<Self> {
         Arc::new(Self {
+            refresh: has_entries(&input).then(Arc::default),
             input,
             answer: Mutex::default(),
             denied: AtomicBool::new(false),
@@ -125,6 +137,10 @@ impl Subscription {
     /// Whether there is no point in waiting longer: the watch has a value, was denied by ACLs, or failed to get a certificate.
     pub(crate) fn is_settled(&self) -> bool {
         self.0.denied.load(Relaxed) || self.leaf_error().is_some() || self.0.answer.lock().is_some()
+    }
+    /// If the input has config entries, has it read again. The future waits for that.
+    pub(crate) fn refresh(&self) -> Option<impl Future<Output = ()>> {
+        self.0.refresh.as_deref().map(Refresh::request)
     }
     /// Why the leaf certificate cannot be issued.
     pub(crate) fn leaf_error(&self) -> Option<Str> {
@@ -192,7 +208,8 @@ impl WatchSet {
 
     /// Spawns a watch. Each input kind gets its own future, so that a small watch does not take the memory of the largest.
     fn start(self: &Arc<Self>, key: Key, entry: &Arc<Entry>) -> Option<AbortHandle> {
-        let watch = Watch { set: self.clone(), key, entry: Arc::downgrade(entry) };
+        let watch =
+            Watch { set: self.clone(), key, entry: Arc::downgrade(entry), refresh: entry.refresh.clone() };
         match &*entry.input {
             Input::Read { .. } => self.tasks.spawn(async move { watch.query().await }),
             Input::Checks { .. } => self.tasks.spawn(async move { watch.checks().await }),
@@ -213,6 +230,7 @@ struct Watch {
     set: Arc<WatchSet>,
     key: Key,
     entry: Weak<Entry>,
+    refresh: Option<Arc<Refresh>>,
 }
 
 impl Drop for Watch {
@@ -234,6 +252,11 @@ impl Watch {
         let (mut poller, mut is_failing) = (self.set.poller(), false);
         loop {
             let started = Instant::now();
+            if self.refresh.as_ref().is_some_and(|refresh| refresh.is_due()) {
+                poller.restart();
+            }
+            let requests =
+                self.refresh.as_ref().filter(|_| poller.after() == 0).map(|refresh| refresh.requested());
             let options = QueryOptions {
                 datacenter: datacenter.clone(),
                 consistency: consistent_until.map_or(Consistency::Stale, |_| Consistency::Default),
@@ -244,7 +267,12 @@ impl Watch {
                 ..QueryOptions::default()
             };
             self.set.query.will_follow(query, &options);
-            let pause = match self.set.query.query(query.clone(), options).await {
+            let answer = self.set.query.query(query.clone(), options);
+            let answer =
+                if requests.is_some() { Some(answer.await) } else { self.unless_refreshed(answer).await };
+            let Some(answer) = answer else { continue };
+            let has_failed = answer.is_err();
+            let pause = match answer {
                 Ok(response) => {
                     (is_failing, consistent_until) = (false, None);
                     // Publish even if the index is unchanged, because the token's permissions may have changed.
@@ -269,9 +297,24 @@ impl Watch {
                     }
                 }
             };
-            if !pause.is_zero() {
-                Box::pin(tokio::time::sleep(pause)).await;
+            if let Some((refresh, served)) =
+                self.refresh.as_ref().zip(has_failed.then_some(u64::MAX).or(requests))
+            {
+                refresh.serve(served);
             }
+            if !pause.is_zero() {
+                self.unless_refreshed(Box::pin(tokio::time::sleep(pause))).await;
+            }
+        }
+    }
+
+    /// Runs `work`, unless a read is requested first.
+    async fn unless_refreshed<T>(&self, work: impl Future<Output = T> + Unpin) -> Option<T> {
+        let Some(refresh) = &self.refresh else { return Some(work.await) };
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = Box::pin(refresh.due()) => None,
         }
     }
 
@@ -374,20 +417,28 @@ fn ordered(mut result: QueryResult) -> QueryResult {
 /// Stores a value, and wakes the proxies that the change affects.
 fn publish(entry: &Weak<Entry>, answer: InputValue) {
     let Some(entry) = entry.upgrade() else { return };
-    let previous = entry.answer.lock().replace(answer.clone());
-    let (Some(InputValue::Read(old)), InputValue::Read(new)) = (&previous, &answer) else {
-        return wake(&entry, |_| true);
-    };
-    match (&**old, &**new) {
-        // Wake only the proxies whose own registration changed, although all proxies on the node share this result.
-        (QueryResult::NodeServices(Some((_, old))), QueryResult::NodeServices(Some((_, new)))) => {
+    let previous = entry.answer.lock().clone();
+    let (mut is_changed, mut same) = (true, HashSet::new());
+    if let (Some(InputValue::Read(old)), InputValue::Read(new)) = (&previous, &answer) {
+        if let (QueryResult::NodeServices(Some((_, old))), QueryResult::NodeServices(Some((_, new)))) =
+            (&**old, &**new)
+        {
+            // Wake only the proxies whose own registration changed, although all proxies on the node share this result.
             let old: HashMap<_, _> = old.iter().map(|service| (&service.id, service)).collect();
-            let same = new.iter().filter(|service| old.get(&service.id) == Some(service));
-            let same: HashSet<&Str> = same.map(|service| &service.id.0).collect();
-            wake(&entry, |proxy| !same.contains(proxy));
+            let unchanged = new.iter().filter(|service| old.get(&service.id) == Some(service));
+            same.extend(unchanged.map(|service| &service.id.0));
+        } else {
+            is_changed = old != new;
         }
-        (old, new) if old == new => {}
-        _ => wake(&entry, |_| true),
+    }
+    if is_changed && previous.is_some() && entry.refresh.is_some() {
+        for subscriber in entry.waiting.lock().iter().filter_map(Weak::upgrade) {
+            subscriber.has_new_entries.fetch_or(!same.contains(&subscriber.proxy), SeqCst);
+        }
+    }
+    *entry.answer.lock() = Some(answer.clone());
+    if is_changed {
+        wake(&entry, |proxy| !same.contains(proxy));
     }
 }
 

@@ -162,3 +162,25 @@ async fn a_watch_lingers_for_the_same_token_and_then_ends() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(Arc::strong_count(&watches), 1, "no task is left");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refresh_does_not_wait_for_a_blocked_query_or_a_failing_watch() {
+    let entries = |count| {
+        let entry = Arc::new(types::entry::ConfigEntry::new(types::entry::EntryKind::Mesh, "mesh"));
+        QueryResult::ConfigEntries(vec![entry; count])
+    };
+    // The second query blocks, as if the news of a write were still on its way.
+    let lines = [Ok((7, entries(0))), Ok((7, entries(0))), Ok((8, entries(1))), Err(RequestError::NoServers)];
+    let script = Arc::new(Script::new(lines));
+    let (following, subscriber) =
+        follow(&script, &read(Query::ConfigEntries { tenancy: Tenancy::default(), kind: None }));
+    subscriber.changed.notified().await;
+    assert!(!subscriber.has_new_entries.load(SeqCst));
+    let begun = Instant::now();
+    following.refresh().unwrap().await;
+    assert!(matches!(following.answer(), Some(InputValue::Read(rows)) if *rows == entries(1)));
+    assert!(subscriber.has_new_entries.load(SeqCst));
+    following.refresh().unwrap().await;
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+    assert_eq!(Vec::from_iter(script.asked().iter().map(|(_, index)| *index)), [0, 7, 0, 8]);
+}
