@@ -11,11 +11,7 @@ mod tag_copies;
 use crate::{
     export_resources::key_of,
     snapshot::Verifier,
-    store::{
-        Store,
-        entries::{check_exports, check_growth, check_provider_deletion},
-        prepared,
-    },
+    store::{Store, entries::Transition, prepared},
 };
 use std::io::{self, Write};
 use types::{
@@ -29,7 +25,10 @@ use types::{
     txn::{RowVerb, TxnOp},
     validate::{
         Violation,
-        limits::{self, CHECK_TAGS_MAX, NAME_LEN_MAX, RENAMED_ROWS_MAX, REQUEST_CHECKS_MAX},
+        limits::{
+            self, CHECK_TAGS_MAX, ENTRY_CHANGES_BYTES_MAX, ENTRY_CHANGES_MAX, NAME_LEN_MAX, RENAMED_ROWS_MAX,
+            REQUEST_CHECKS_MAX,
+        },
     },
 };
 
@@ -70,12 +69,21 @@ impl Store {
     /// For a check-and-set of an API gateway or route, translates the `ModifyIndex` shown to clients into the entry's stored index.
     ///
     /// Outdated state is harmless here: if the entry has been rewritten, the comparison fails when the command is applied.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "clients write entries with these two commands")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "clients write entries with these commands")]
     pub fn use_stored_cas(&self, command: &mut Command) {
         let (owner, key, cas) = match command {
             Command::ConfigEntrySet { entry, cas: Some(cas) } => (&entry.tenancy, entry.key(), cas),
             Command::ConfigEntryDelete { tenancy, kind, name, cas: Some(cas) } => {
                 (&*tenancy, EntryKey::new(*kind, name), cas)
+            }
+            Command::EntryChanges(changes) => {
+                for change in changes {
+                    let (owner, key) = change.place();
+                    let owner = owner.clone();
+                    let (EntryChange::Set { cas, .. } | EntryChange::Delete { cas, .. }) = change;
+                    *cas = cas.map(|shown| self.entries.stored_index(&owner, &key, shown).unwrap_or(shown));
+                }
+                return;
             }
             _ => return,
         };
@@ -174,6 +182,10 @@ impl Store {
                     self.admit_deletion(tenancy, &EntryKey::new(*kind, name))
                 }
             },
+            Command::EntryChanges(changes) => {
+                self.owners_exist(command)?;
+                self.admit_changes(changes)
+            }
             Command::ConfigEntryDelete { tenancy, kind, name, .. } => {
                 self.admit_deletion(tenancy, &EntryKey::new(*kind, name))
             }
@@ -256,20 +268,39 @@ impl Store {
     }
 
     fn admit_entry(&self, entry: &ConfigEntry) -> Result<(), Str> {
+        self.admit_content(entry)?;
+        Transition::new(&self.entries, [((&entry.tenancy, entry.key()), Some(entry))]).admit()
+    }
+
+    /// Also applies the rules of the state machine, because a write that it refuses would still end the rollback to format 5.
+    pub(crate) fn admit_changes(&self, changes: &[EntryChange]) -> Result<(), Str> {
+        limits::count("config entries", changes.len(), ENTRY_CHANGES_MAX).map_err(text)?;
+        let mut bytes = 0;
+        for entry in changes.iter().filter_map(EntryChange::entry) {
+            bytes +=
+                self.admit_content(entry).map_err(|why| format!("{}/{}: {why}", entry.kind(), entry.name))?;
+            limits::count("bytes of config entries", bytes, ENTRY_CHANGES_BYTES_MAX).map_err(text)?;
+        }
+        let transition = self.transition(changes)?;
+        transition.admit()?;
+        transition.check()
+    }
+
+    /// Returns the size of the entry.
+    fn admit_content(&self, entry: &ConfigEntry) -> Result<usize, Str> {
         if self.entry_table(&entry.tenancy).is_none_or(|table| table.get(&entry.key()).is_none()) {
             limits::name("Name", &entry.name).map_err(text)?;
         }
         // Round-trip the entry through the codec, because a log entry that cannot be decoded would stop every server.
-        let stored = codec::encode(entry).and_then(|bytes| codec::decode::<ConfigEntry>(&bytes));
-        stored.map_err(|e| format!("the entry cannot be stored: {e}"))?;
+        let size =
+            codec::encode(entry).and_then(|bytes| codec::decode::<ConfigEntry>(&bytes).map(|_| bytes.len()));
+        let size = size.map_err(|e| format!("the entry cannot be stored: {e}"))?;
         self.admit_packed_resources(entry)?;
-        check_exports(&self.entries, &entry.tenancy, &entry.key(), Some(entry))?;
-        check_growth(&self.entries, entry).map_err(Str::from)
+        Ok(size)
     }
 
     fn admit_deletion(&self, owner: &Tenancy, key: &EntryKey) -> Result<(), Str> {
-        check_provider_deletion(&self.entries, owner, key)?;
-        check_exports(&self.entries, owner, key, None).map_err(Str::from)
+        Transition::new(&self.entries, [((owner, key.clone()), None)]).admit()
     }
 
     fn admit_op(&self, op: &TxnOp) -> Result<(), Violation> {

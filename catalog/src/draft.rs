@@ -7,7 +7,7 @@ use crate::{
 use std::sync::Arc;
 use types::{
     Str,
-    command::{Command, CommandResponse},
+    command::{Command, CommandResponse, EntryChange},
     entry::ConfigEntry,
     format::Rules,
 };
@@ -53,6 +53,14 @@ impl Draft {
             check,
             &mut ChangeSet::default(),
         ))
+    }
+
+    /// Validates changes that are written together. Their owners are not checked.
+    ///
+    /// # Errors
+    /// As [`Self::set`].
+    pub fn check_together(&self, changes: &[EntryChange]) -> Result<(), Str> {
+        self.store.admit_changes(changes)
     }
 
     fn admit(&mut self, command: &Command) -> Result<EntryCheck, Str> {

@@ -27,23 +27,16 @@ pub(crate) fn has_exports(owner: &Tenancy, key: &EntryKey) -> bool {
     key.kind == EntryKind::ExportedServices && *key == key_of(owner) && *owner == owner.node_scope()
 }
 
-/// The `exported-services` entry that `command` writes, if any.
-#[expect(clippy::wildcard_enum_match_arm, reason = "only these commands write an entry")]
-fn written_exports(command: &Command) -> Option<&ConfigEntry> {
-    let entry = match command {
-        Command::ConfigEntrySet { entry, .. } => entry,
-        Command::EntryChange(change) => match &**change {
-            EntryChange::Set { entry, .. } => entry,
-            EntryChange::Delete { .. } => return None,
-        },
-        _ => return None,
-    };
-    has_exports(&entry.tenancy, &entry.key()).then_some(entry)
+/// The `exported-services` entries that `command` writes.
+fn written_exports(command: &Command) -> impl Iterator<Item = &ConfigEntry> {
+    let single = if let Command::ConfigEntrySet { entry, .. } = command { Some(&**entry) } else { None };
+    let entries = single.into_iter().chain(command.entry_changes().iter().filter_map(EntryChange::entry));
+    entries.filter(|entry| has_exports(&entry.tenancy, &entry.key()))
 }
 
-/// Whether `command` writes an `exported-services` entry, and so may need [`Store::export_conversion`].
+/// Whether `command` writes an `exported-services` entry, and so may need [`Store::export_conversions`].
 pub fn writes_exports(command: &Command) -> bool {
-    written_exports(command).is_some()
+    written_exports(command).next().is_some()
 }
 
 fn text(error: impl ToString) -> Str {
@@ -66,10 +59,13 @@ impl Store {
         (QueryResult::ExportResources(self.stored_exports(&owner)), index)
     }
 
-    /// Returns a migration command to apply before `command`, if that changes an `exported-services` entry in storage format 3. The
+    /// Returns a migration command to apply before `command` for each `exported-services` entry in storage format 3 that it changes. The
     /// migration moves the embedded export resources out of the entry.
-    pub fn export_conversion(&self, command: &Command) -> Option<Command> {
-        let entry = written_exports(command)?;
+    pub fn export_conversions(&self, command: &Command) -> Vec<Command> {
+        written_exports(command).filter_map(|entry| self.export_conversion(command, entry)).collect()
+    }
+
+    fn export_conversion(&self, command: &Command, entry: &ConfigEntry) -> Option<Command> {
         let (owner, stored) = (&entry.tenancy, self.stored_exports(&entry.tenancy));
         let is_due = stored.rows.is_empty()
             && ExportSet::open(owner, &stored).is_ok_and(|set| !set.rows().is_empty())

@@ -26,6 +26,7 @@ mod changes;
 mod cow;
 mod directory;
 mod draft;
+mod entry_changes;
 mod export_resources;
 mod external;
 mod gateway_vips;

@@ -50,10 +50,10 @@ impl Store {
             }
             Command::Kv { tenancy, op } if op.written_key().is_some() => self.owner_exists(tenancy),
             Command::ConfigEntrySet { entry, .. } => self.entry_owner_exists(entry),
-            Command::EntryChange(change) => match &**change {
-                EntryChange::Set { entry, .. } => self.entry_owner_exists(entry),
-                EntryChange::Delete { .. } => Ok(()),
-            },
+            Command::EntryChange(_) | Command::EntryChanges(_) => {
+                let mut entries = command.entry_changes().iter().filter_map(EntryChange::entry);
+                entries.try_for_each(|entry| self.entry_owner_exists(entry))
+            }
             Command::Export(command) => self.owner_exists(&command.tenancy()),
             Command::ManualVips { tenancy, .. } => self.owner_exists(tenancy),
             Command::SessionCreate(session) => self.owner_exists(&session.tenancy),

@@ -108,6 +108,7 @@ def mesh(api: Api) -> None:
     api("config_delete", kind="service-defaults", name="gone")
     api("config_check")
     assert api("config_plan", {"Entries": entries[:1], "Delete": [{"Kind": "ingress-gateway", "Name": "gate"}]})["Changes"]
+    assert api("config_txn", {"Entries": entries[:1], "Delete": [{"Kind": "service-defaults", "Name": "gone"}]})
     assert api("catalog_gateway_services", gateway="gate")
     wait_for("the gateway is in the catalog", lambda: api("health_ingress", service="web"))
     api("mesh_discovery_chain", service="db")

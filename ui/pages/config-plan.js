@@ -7,7 +7,7 @@ import { problemTable, severity } from '../entry-status.js';
 /** @typedef {import('../entry-status.js').Problem} Problem */
 /** @typedef {{ Target: string, Percent: number, Access: string }} Outcome */
 /** @typedef {{ Entry: string, Action: string, ModifyIndex: number, Fields: { Path: string, Before: unknown, After: unknown }[], Error: string }} EntryChange */
-/** @typedef {{ Source: string, Destination: string, Request: string, Change: string, Before: Outcome[], After: Outcome[] }} CallChange */
+/** @typedef {{ Source: string, Destination: string, Request: string, Change: string, MayFailMeanwhile?: boolean, Before: Outcome[], After: Outcome[] }} CallChange */
 /** @typedef {{ Changes: EntryChange[], NewProblems: Problem[], ResolvedProblems: Problem[], Calls: CallChange[], Truncated: boolean, FilteredByACLs: boolean }} Plan */
 
 /** @type {Record<string, string>} */
@@ -43,7 +43,7 @@ const callTable = (calls) => table(['Change', 'Call', 'Requests', 'Before', 'Aft
   `${call.Source} → ${call.Destination}`,
   call.Request ? h('code', null, call.Request) : 'all',
   outcomes(call.Before),
-  outcomes(call.After),
+  [outcomes(call.After), call.MayFailMeanwhile && h('div.dim', null, 'May be denied for a moment')],
 ]), 'Affected calls');
 
 /** @param {Plan} plan */

@@ -69,6 +69,7 @@ impl Kinds {
             Command::ConfigEntrySet { .. }
             | Command::ConfigEntryDelete { .. }
             | Command::EntryChange(_)
+            | Command::EntryChanges(_)
             | Command::Export(_) => 7,
             Command::FederationStateSet { .. } | Command::FederationStateDelete { .. } => 8,
             Command::ReapTombstones { .. } => 9,

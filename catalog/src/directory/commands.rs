@@ -85,6 +85,9 @@ impl Store {
                     changes,
                 ),
             },
+            Command::EntryChanges(all) => self
+                .change_entries(index, all, changes)
+                .map_or_else(CommandResponse::Refused, |()| CommandResponse::Bool(true)),
             Command::ReplicateConfigEntries { set, delete } => {
                 self.replicate_entries(index, set, delete, changes);
                 CommandResponse::Ok

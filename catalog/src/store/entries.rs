@@ -10,7 +10,7 @@ mod links;
 mod read;
 mod status;
 
-pub(crate) use graph::{check_exports, check_growth, check_provider_deletion};
+pub(crate) use graph::Transition;
 pub(crate) use read::has_derived_status;
 
 use crate::{
@@ -45,6 +45,8 @@ pub(crate) enum EntryScope {
     Own,
     /// The entries of all tenancies.
     All,
+    /// None, because the change is a part of a [`Transition`] that has been validated.
+    Validated,
 }
 
 /// Options for validating a config entry change against the other config entries.
@@ -58,15 +60,15 @@ impl EntryCheck {
     pub const ALL: Self = Self { scope: EntryScope::All, rules: Rules::Original };
 
     pub fn against(self, all: &Scoped<EntryTable>) -> Others<'_> {
-        Others { tables: (self.scope == EntryScope::All).then_some(all), rules: self.rules }
+        Others { tables: all, check: self }
     }
 }
 
 /// The other tenancies' tables to validate a change against, and the rule set to use.
 #[derive(Clone, Copy)]
 pub(crate) struct Others<'a> {
-    tables: Option<&'a Scoped<EntryTable>>,
-    rules: Rules,
+    tables: &'a Scoped<EntryTable>,
+    check: EntryCheck,
 }
 
 /// Returns the keys of the `service-intentions` entries that apply to these destinations.
@@ -178,13 +180,15 @@ impl EntryTable {
         others: Others<'_>,
         changes: &mut ChangeSet,
     ) -> CommandResponse {
-        let checked = match others.tables {
-            None => graph::check_alone(self, &after, &key, others.rules),
-            Some(tables) => {
-                let mut all = tables.clone();
+        let EntryCheck { scope, rules } = others.check;
+        let checked = match scope {
+            EntryScope::Own => graph::check_alone(self, &after, &key, rules),
+            EntryScope::All => {
+                let mut all = others.tables.clone();
                 *all.get_mut(&Scope::local(tenancy)) = after.clone();
-                graph::check(self, &all, tenancy, &key, others.rules)
+                graph::check(self, &all, tenancy, &key, rules)
             }
+            EntryScope::Validated => Ok(()),
         };
         if let Err(text) = checked {
             return CommandResponse::Refused(Str::from(text));

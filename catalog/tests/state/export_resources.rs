@@ -107,10 +107,10 @@ fn a_rewrite_of_the_entry_loses_only_resources_whose_exports_it_drops() {
     let mut entry = open(&w).into_entry();
     assert!(entry.meta.is_empty());
     let rewrite = write(entry.clone(), Some(w.index));
-    let both = Command::Batch(vec![w.store.export_conversion(&rewrite).unwrap(), rewrite.clone()]);
+    let both = Command::Batch(vec![w.store.export_conversions(&rewrite).remove(0), rewrite.clone()]);
     let answers = vec![CommandResponse::Export(ExportOutcome::Unchanged), CommandResponse::Bool(true)];
     assert_eq!(w.apply(both), CommandResponse::Batch(answers));
-    assert_eq!((stored(&w).rows, w.store.export_conversion(&rewrite)), (before, None));
+    assert_eq!((stored(&w).rows, w.store.export_conversions(&rewrite)), (before, vec![]));
 
     let EntryBody::ExportedServices(body) = &mut entry.body else { panic!() };
     body.services.remove(0);
@@ -136,7 +136,7 @@ fn a_write_that_changes_nothing_needs_no_format_4() {
         vec![ExportConsumer { sameness_group: "missing".into(), ..Default::default() }];
     let unchanged = packed(open(&w)).unwrap();
     for command in [write(invalid, None), write(open(&w).into_entry(), Some(9)), write(unchanged, None)] {
-        assert_eq!(w.store.export_conversion(&command), None, "{command:?}");
+        assert_eq!(w.store.export_conversions(&command), [], "{command:?}");
     }
 }
 

@@ -39,7 +39,9 @@ impl Data {
                 &[Self::Catalog]
             }
             ("agent", "connect") => &[Self::Mesh, Self::Catalog],
-            ("config" | "config-check" | "config-plan" | "connect" | "discovery-chain", _) => &[Self::Mesh],
+            ("config" | "config-check" | "config-plan" | "config-txn" | "connect" | "discovery-chain", _) => {
+                &[Self::Mesh]
+            }
             ("agent", "service" | "services" | "check" | "checks" | "health") => &[Self::Local],
             ("acl", _) => &[Self::Acl],
             ("session", _) => &[Self::Sessions],

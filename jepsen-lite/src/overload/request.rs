@@ -153,7 +153,7 @@ impl Template<'_> {
             }
             ("config_put", Size::Amplifying) => data::router(&name, 400, version),
             ("config_put", _) => data::intentions(&name, by_size(1, 10_000), version),
-            ("config_plan", _) => {
+            ("config_plan" | "config_txn", _) => {
                 let entries = (0..by_size(1, 5000)).map(|n| data::intentions(&format!("s{n}"), 3, version));
                 json!({ "Entries": entries.collect::<Value>() })
             }

@@ -40,8 +40,8 @@ pub(crate) fn adds_data(command: &Command, state: &Store) -> bool {
             TxnOp::Check { .. } => false,
         }),
         Command::ConfigEntrySet { entry, .. } => !is_intention(entry),
-        Command::EntryChange(change) => {
-            matches!(&**change, EntryChange::Set { entry, .. } if !is_intention(entry))
+        Command::EntryChange(_) | Command::EntryChanges(_) => {
+            command.entry_changes().iter().filter_map(EntryChange::entry).any(|entry| !is_intention(entry))
         }
         Command::Acl(acl) => match &**acl {
             // Allow logins on a full disk, because an operator or a restarted controller needs a token to delete data.

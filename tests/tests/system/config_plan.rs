@@ -337,3 +337,89 @@ fn the_example_entries_can_be_written_together() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn several_entries_are_written_at_one_index_or_not_at_all() -> Result<()> {
+    let mesh = Mesh::start("allow")?;
+    let protocol = |name: &str, protocol: &str| json!({ "Kind": "service-defaults", "Name": name, "Protocol": protocol });
+    let redirect = json!({ "Kind": "service-resolver", "Name": "api", "Redirect": { "Service": "pay" } });
+    let split = json!({ "Kind": "service-splitter", "Name": "web", "Splits": [{ "Weight": 50, "Service": "job" }, { "Weight": 50, "Service": "pay" }] });
+    ensure!(mesh.run(ROOT, "config write", &[redirect, split])?.0 == 0);
+    let before = mesh.stored()?;
+    let grpc = ["api", "pay", "job", "web"].map(|name| protocol(name, "grpc"));
+    let (status, text) = mesh.run(ROOT, "config write", &grpc[..2])?;
+    ensure!(status == 1 && text.contains("Nothing was written") && mesh.stored()? == before, "{text}");
+
+    let mut stale = grpc.clone();
+    stale[3]["ModifyIndex"] = 1.into();
+    let many = Vec::from_iter((0..=10_000).map(|n| protocol(&format!("s{n}"), "tcp")));
+    for (entries, token, status) in
+        [(&stale[..], ROOT, 409), (&grpc, "", 403), (&[], ROOT, 400), (&many, ROOT, 400)]
+    {
+        let body = json!({ "Entries": entries }).to_string();
+        let answer = call(mesh.0.nodes[0].http(), "PUT", "/v1/config-txn?cas", &body, token);
+        ensure!(answer.status == status && mesh.stored()? == before, "{answer:?}");
+    }
+
+    // No order of these is valid.
+    let (status, text) = mesh.run(ROOT, "config write", &grpc)?;
+    ensure!(status == 0 && !text.contains("one by one"), "{text}");
+    let written = mesh.send("GET", "config/service-defaults", &Value::Null)?;
+    let indexes = Vec::from_iter(items(&written).map(|entry| &entry["ModifyIndex"]));
+    ensure!(indexes == [indexes[0]; 4], "{written}");
+    Ok(())
+}
+
+#[test]
+fn pruning_deletes_only_the_owners_entries() -> Result<()> {
+    let mesh = Mesh::start("allow")?;
+    let dir = mesh.0.dir().join("repository");
+    std::fs::create_dir(&dir)?;
+    let defaults =
+        |name: &str, meta: Value| json!({ "Kind": "service-defaults", "Name": name, "Meta": meta });
+    let save = |name: &str, entry: Value| std::fs::write(dir.join(format!("{name}.json")), entry.to_string());
+    let prune = |status, expected: &str| {
+        let (code, text) = mesh.run(ROOT, "config write -owner git -prune repository", &[])?;
+        ensure!(code == status && text.contains(expected), "{code} {text}");
+        let stored = mesh.stored()?;
+        Ok(Vec::from_iter(items(&stored).filter_map(|entry| entry["Name"].as_str())).len())
+    };
+    for (name, meta) in [
+        ("by-hand", json!({})),
+        ("other", json!({ "praetor-owner": "other" })),
+        ("copied", json!({ "praetor-owner": "git", "external-source": "kubernetes" })),
+    ] {
+        mesh.send("PUT", "config", &defaults(name, meta))?;
+    }
+    save("api", defaults("api", json!({ "team": "a" })))?;
+    save("cart", json!({ "Kind": "service-resolver", "Name": "cart", "Namespace": "shop" }))?;
+    save(
+        "all",
+        json!({ "Kind": "service-intentions", "Name": "*", "Namespace": "*", "Sources": [{ "Name": "web", "Action": "deny" }] }),
+    )?;
+    save("mesh", json!({ "Kind": "mesh" }))?;
+    let all = prune(0, "4 to create")?;
+    let api = mesh.send("GET", "config/service-defaults/api", &Value::Null)?;
+    ensure!(api["Meta"] == json!({ "team": "a", "praetor-owner": "git" }), "{api}");
+    ensure!(prune(0, "0 to delete, 4 unchanged")? == all);
+
+    ["cart", "all", "mesh"]
+        .iter()
+        .try_for_each(|name| std::fs::remove_file(dir.join(format!("{name}.json"))))?;
+    save("other", defaults("other", json!({})))?;
+    ensure!(prune(1, "belongs to \"other\"")? == all);
+    save("other", json!({}))?;
+    ensure!(prune(1, "Nothing was written")? == all);
+    std::fs::remove_file(dir.join("other.json"))?;
+    for line in ["config write -prune repository", "config write -owner git -prune repository/api.json"] {
+        ensure!(mesh.run(ROOT, line, &[])?.0 == 1, "{line}");
+    }
+    ensure!(mesh.run(ROOT, "config plan -owner git -prune repository", &[])?.1.contains("3 to delete"));
+    prune(0, "Config entry deleted: service-resolver/shop/cart")?;
+    std::fs::remove_file(dir.join("api.json"))?;
+    prune(1, "has no .hcl or .json file")?;
+    let stored = mesh.stored()?;
+    let names = BTreeSet::from_iter(items(&stored).map(|entry| entry["Name"].as_str().unwrap_or_default()));
+    ensure!(names == ["api", "by-hand", "copied", "global", "other"].into(), "{stored}");
+    Ok(())
+}

@@ -49,96 +49,134 @@ pub(super) fn check(
     all.read(owner, |after| checker.check(before, after, owner, key))
 }
 
-/// Rejects a router or splitter that would grow a discovery chain past the size limits. The leader calls it before proposing. A chain that
-/// is already too large may keep its size or shrink.
-pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> Checked {
-    if !matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter) {
-        return Ok(());
-    }
-    let mut after = before.clone();
-    after.get_mut(&Scope::local(&entry.tenancy)).insert(Arc::new(entry.clone()));
-    let tables = after.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
-    let checker = GraphChecker { tables, view: View::new(&after, &entry.tenancy) };
-    let (mut old, mut new) = (Validator::default(), Validator::default());
-    for (owner, service) in checker.affected((entry.tenancy.clone(), fold(&entry.name))) {
-        // Skip the size check if a discovery chain is invalid. That error is reported later, when the entry is applied.
-        let Some(size) = new.size(&checker.view.of(&owner), &service) else { break };
-        let mut stored = || old.size(&View::new(before, &owner), &service).unwrap_or_default();
-        if size.shares > SHARES_MAX && size.shares > stored().shares {
-            return Err(format!(
-                "discovery chain {service:?} splits its traffic into more than {SHARES_MAX} shares"
-            ));
-        }
-        if size.bytes > CHAIN_BYTES_MAX && size.bytes > stored().bytes {
-            return Err(format!(
-                "discovery chain {service:?} is too large: its routes and splits expand to about {} bytes (limit: {CHAIN_BYTES_MAX})",
-                size.bytes
-            ));
-        }
-    }
-    Ok(())
+/// The config entries of all tenancies before and after one or more changes.
+pub(crate) struct Transition<'a> {
+    before: &'a Scoped<EntryTable>,
+    after: Scoped<EntryTable>,
+    keys: Vec<(Tenancy, EntryKey)>,
 }
 
-/// Rejects deleting a JWT provider that an entry in any namespace still references. The leader calls this before proposing, because the
-/// state machine's own check can miss other namespaces.
-pub(crate) fn check_provider_deletion(all: &Scoped<EntryTable>, owner: &Tenancy, key: &EntryKey) -> Checked {
-    if key.kind != EntryKind::JwtProvider {
-        return Ok(());
+impl<'a> Transition<'a> {
+    /// A change is a write if it has an entry, or else a deletion.
+    pub fn new<'b>(
+        before: &'a Scoped<EntryTable>,
+        changes: impl IntoIterator<Item = ((&'b Tenancy, EntryKey), Option<&'b ConfigEntry>)>,
+    ) -> Self {
+        let (mut after, mut keys) = (before.clone(), Vec::new());
+        for ((owner, key), entry) in changes {
+            let table = after.get_mut(&Scope::local(owner));
+            table.take(&key);
+            if let Some(entry) = entry {
+                table.insert(Arc::new(entry.clone()));
+            }
+            keys.push((owner.clone(), key));
+        }
+        Self { before, after, keys }
     }
-    let tables = all.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
-    let checker = GraphChecker { tables, view: View::new(all, owner) };
-    all.read(owner, |table| checker.unused_provider(table, owner, key))
-}
 
-/// Rejects a change that would give a service exported to a peer a discovery chain that mesh gateways cannot serve. The change is a write
-/// if `Some`, or else a deletion.
-///
-/// The leader calls this before proposing. A service that already has such a chain does not block other writes.
-pub(crate) fn check_exports(
-    before: &Scoped<EntryTable>,
-    owner: &Tenancy,
-    key: &EntryKey,
-    entry: Option<&ConfigEntry>,
-) -> Checked {
-    let of_service = CHAIN_KINDS.contains(&key.kind) || key.kind == EntryKind::ServiceDefaults;
-    let of_partition = [EntryKind::ExportedServices, EntryKind::SamenessGroup, EntryKind::ProxyDefaults];
-    if !of_service && !of_partition.contains(&key.kind) {
-        return Ok(());
+    fn checker(&self) -> GraphChecker<'_> {
+        let tables = self.after.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
+        GraphChecker { tables, view: View::new(&self.after, &Tenancy::default()) }
     }
-    let mut after = before.clone();
-    let table = after.get_mut(&Scope::local(owner));
-    table.take(key);
-    if let Some(entry) = entry {
-        table.insert(Arc::new(entry.clone()));
+
+    /// Validates everything that depends on a changed entry, and each service only once.
+    pub fn check(&self) -> Result<(), Str> {
+        let (mut checker, mut dependents) = (self.checker(), Dependents::default());
+        for (owner, key) in &self.keys {
+            checker.view = checker.view.of(owner);
+            let check = |before: &EntryTable| {
+                self.after
+                    .read(owner, |after| checker.check_entry(before, after, owner, key, &mut dependents))
+            };
+            self.before.read(owner, check).map_err(|why| format!("{}/{}: {why}", key.kind, key.name))?;
+        }
+        Ok(checker.check_services(checker.services_of(dependents))?)
     }
-    if after.read(&owner.node_scope(), |t| t.list(Some(EntryKind::ExportedServices)).next().is_none()) {
-        return Ok(());
+
+    /// Applies the rules that only the leader checks, before it proposes the changes.
+    pub fn admit(&self) -> Result<(), Str> {
+        let mut checker = self.checker();
+        // The state machine's own check of a single deletion can miss other namespaces.
+        for (owner, key) in self.keys.iter().filter(|(_, key)| key.kind == EntryKind::JwtProvider) {
+            if self.after.read(owner, |table| table.get(key).is_none()) {
+                checker.view = checker.view.of(owner);
+                self.before.read(owner, |table| checker.unused_provider(table, owner, key))?;
+            }
+        }
+        self.check_exports(&checker)?;
+        Ok(self.check_growth(&checker)?)
     }
-    let tables = after.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
-    let checker = GraphChecker { tables, view: View::new(&after, owner) };
-    let services = match of_service {
-        true => checker.affected((owner.clone(), key.name.clone())),
-        false => checker
-            .governed_by(owner)
-            .flat_map(|(other_owner, table)| all_services(&checker.view, other_owner, table))
-            .collect(),
-    };
-    let (mut old, mut new) = (ExportValidator::default(), ExportValidator::default());
-    for (owner, service) in &services {
-        let (old_view, new_view) = (View::new(before, owner), checker.view.of(owner));
-        let exported = |view: &View<'_>| view.consumers(service).iter().any(|c| matches!(c, Member::Peer(_)));
-        if let Err(reason) = new.check(&new_view, service) {
-            if exported(&new_view) && (old.check(&old_view, service).is_ok() || !exported(&old_view)) {
+
+    /// Rejects a router or splitter that would grow a discovery chain past the size limits. A chain that is already too large may keep its
+    /// size or shrink.
+    fn check_growth(&self, checker: &GraphChecker<'_>) -> Checked {
+        let may_grow = |(owner, key): &&(Tenancy, EntryKey)| {
+            matches!(key.kind, EntryKind::ServiceRouter | EntryKind::ServiceSplitter)
+                && self.after.read(owner, |table| table.get(key).is_some())
+        };
+        let written = self.keys.iter().filter(may_grow).map(|(owner, key)| (owner.clone(), key.name.clone()));
+        let (mut old, mut new) = (Validator::default(), Validator::default());
+        for (owner, service) in checker.affected(written.collect()) {
+            // Skip the size check if a discovery chain is invalid. That error is reported later, when the entry is applied.
+            let Some(size) = new.size(&checker.view.of(&owner), &service) else { break };
+            let mut stored = || old.size(&View::new(self.before, &owner), &service).unwrap_or_default();
+            if size.shares > SHARES_MAX && size.shares > stored().shares {
+                return Err(format!(
+                    "discovery chain {service:?} splits its traffic into more than {SHARES_MAX} shares"
+                ));
+            }
+            if size.bytes > CHAIN_BYTES_MAX && size.bytes > stored().bytes {
+                return Err(format!(
+                    "discovery chain {service:?} is too large: its routes and splits expand to about {} bytes (limit: {CHAIN_BYTES_MAX})",
+                    size.bytes
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects a change that would give a service exported to a peer a discovery chain that mesh gateways cannot serve. A service that
+    /// already has such a chain does not block other writes.
+    fn check_exports(&self, checker: &GraphChecker<'_>) -> Checked {
+        let of_partition = [EntryKind::ExportedServices, EntryKind::SamenessGroup, EntryKind::ProxyDefaults];
+        let has_exports = |table: &EntryTable| table.list(Some(EntryKind::ExportedServices)).next().is_some();
+        let mut dependents = Dependents::default();
+        for (owner, key) in
+            self.keys.iter().filter(|(owner, _)| self.after.read(&owner.node_scope(), has_exports))
+        {
+            if CHAIN_KINDS.contains(&key.kind) || key.kind == EntryKind::ServiceDefaults {
+                dependents.services.insert((owner.clone(), key.name.clone()));
+            } else if of_partition.contains(&key.kind) {
+                dependents.tenancies.insert(owner.clone());
+            }
+        }
+        let (mut old, mut new) = (ExportValidator::default(), ExportValidator::default());
+        for (owner, service) in &checker.services_of(dependents) {
+            let (old_view, new_view) = (View::new(self.before, owner), checker.view.of(owner));
+            let exported =
+                |view: &View<'_>| view.consumers(service).iter().any(|c| matches!(c, Member::Peer(_)));
+            if let Err(reason) = new.check(&new_view, service) {
+                if exported(&new_view) && (old.check(&old_view, service).is_ok() || !exported(&old_view)) {
+                    return Err(reason.into());
+                }
+            } else if let Err(reason) = ExportValidator::check_change(&old_view, &new_view, service)
+                && exported(&old_view)
+                && exported(&new_view)
+            {
                 return Err(reason.into());
             }
-        } else if let Err(reason) = ExportValidator::check_change(&old_view, &new_view, service)
-            && exported(&old_view)
-            && exported(&new_view)
-        {
-            return Err(reason.into());
         }
+        Ok(())
     }
-    Ok(())
+}
+
+/// The changes that can invalidate the discovery chains, intentions or listeners of services.
+#[derive(Default)]
+struct Dependents {
+    /// Services whose own entries have changed.
+    services: BTreeSet<ServiceKey>,
+    /// Tenancies in which an entry for all services has changed.
+    tenancies: BTreeSet<Tenancy>,
 }
 
 /// Rejects an ingress and a terminating gateway with the same name.
@@ -202,6 +240,27 @@ struct GraphChecker<'a> {
 
 impl<'a> GraphChecker<'a> {
     fn check(&self, before: &EntryTable, after: &EntryTable, owner: &Tenancy, key: &EntryKey) -> Checked {
+        let mut dependents = Dependents::default();
+        self.check_entry(before, after, owner, key, &mut dependents)?;
+        self.check_services(self.services_of(dependents))
+    }
+
+    fn services_of(&self, Dependents { services, tenancies }: Dependents) -> BTreeSet<ServiceKey> {
+        let mut all = self.affected(services);
+        let governed = tenancies.iter().flat_map(|owner| self.governed_by(owner));
+        all.extend(governed.flat_map(|(owner, table)| all_services(&self.view, owner, table)));
+        all
+    }
+
+    /// Validates the entry at `key`, and notes what else must be validated.
+    fn check_entry(
+        &self,
+        before: &EntryTable,
+        after: &EntryTable,
+        owner: &Tenancy,
+        key: &EntryKey,
+        dependents: &mut Dependents,
+    ) -> Checked {
         let own = || (owner.clone(), key.name.clone());
         if let Some(entry) = after.get(key) {
             groups::check_references(&self.view, entry)?;
@@ -212,19 +271,18 @@ impl<'a> GraphChecker<'a> {
                 None => self.governed_by(owner).try_for_each(|(_, table)| groups::check_unused(table, key)),
             },
             EntryKind::ServiceDefaults => {
-                self.check_permissive(after, key)?;
-                self.check_services(self.affected(own()))
+                dependents.services.insert(own());
+                self.check_permissive(after, key)
             }
             EntryKind::ProxyDefaults => {
-                self.check_permissive(after, key)?;
-                let governed = self.governed_by(owner);
-                let services = governed.flat_map(|(owner, table)| all_services(&self.view, owner, table));
-                self.check_services(services.collect())
+                dependents.tenancies.insert(owner.clone());
+                self.check_permissive(after, key)
             }
             EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver => {
                 // Revalidate only the discovery chains that reach this service. The chains of the entry's former targets do not depend on
                 // it.
-                self.check_services(self.affected(own()))
+                dependents.services.insert(own());
+                Ok(())
             }
             EntryKind::ServiceIntentions => {
                 self.known_providers(after, key)?;
@@ -346,10 +404,9 @@ impl<'a> GraphChecker<'a> {
         out
     }
 
-    /// A service and all services whose discovery chains may reach it.
-    fn affected(&self, service: ServiceKey) -> BTreeSet<ServiceKey> {
-        let mut out = BTreeSet::from([service.clone()]);
-        let mut todo = vec![service];
+    /// These services and all whose discovery chains may reach one of them.
+    fn affected(&self, mut out: BTreeSet<ServiceKey>) -> BTreeSet<ServiceKey> {
+        let mut todo = Vec::from_iter(out.iter().cloned());
         while let Some(next) = todo.pop() {
             for (at, link) in self.links_to(&next) {
                 let from = (self.tables[at].0.clone(), link.from.name);

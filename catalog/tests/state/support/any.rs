@@ -478,6 +478,9 @@ pub fn a_command() -> impl Strategy<Value = Command> {
         4 => a_deregister(),
         5 => a_kv(),
         4 => an_entry(),
+        2 => vec(an_entry(), 1..4).prop_map(|singles| {
+            Command::EntryChanges(singles.into_iter().flat_map(|one| one.renewed().entry_changes().to_vec()).collect())
+        }),
         3 => a_session(),
         2 => an_end(),
         3 => a_txn(),

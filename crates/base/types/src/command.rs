@@ -431,6 +431,9 @@ pub enum Command {
     Primary(PrimaryCommand),
     /// Updates a registered check with the rights of its node. The leader logs it as a [`Self::Register`].
     CheckStatus(Box<CheckStatus>),
+    /// Applies all changes or none, and validates only the state after the last. Answers `Bool(true)` or `Refused`. Unlike in a single
+    /// change, every expected index must match, also if the entry stays as it is.
+    EntryChanges(Vec<EntryChange>),
 }
 
 /// The result of a service's check, from an agent that can no longer write that service.
@@ -484,7 +487,45 @@ pub enum EntryChange {
     },
 }
 
+impl EntryChange {
+    /// The owner and key of the entry.
+    pub fn place(&self) -> (&Tenancy, EntryKey) {
+        match self {
+            Self::Set { entry, .. } => (&entry.tenancy, entry.key()),
+            Self::Delete { tenancy, kind, name, .. } => (tenancy, EntryKey::new(*kind, name)),
+        }
+    }
+
+    /// The entry to store; `None` for a deletion.
+    pub fn entry(&self) -> Option<&ConfigEntry> {
+        if let Self::Set { entry, .. } = self { Some(entry) } else { None }
+    }
+
+    /// The kind of the entry.
+    pub fn kind(&self) -> EntryKind {
+        match self {
+            Self::Set { entry, .. } => entry.kind(),
+            Self::Delete { kind, .. } => *kind,
+        }
+    }
+
+    fn facts(&self) -> Facts {
+        of_entry(self.kind(), self.entry().map_or(self.kind().format(), ConfigEntry::format).max(2))
+    }
+}
+
 impl Command {
+    /// The changes of [`Self::EntryChange`] or [`Self::EntryChanges`]; none for other commands.
+    pub fn entry_changes(&self) -> &[EntryChange] {
+        if let Self::EntryChange(change) = self {
+            std::slice::from_ref(change)
+        } else if let Self::EntryChanges(changes) = self {
+            changes
+        } else {
+            &[]
+        }
+    }
+
     /// Discards the chunks of the restore `id`, and of no other. Servers of every release do so when they refuse a commit of no chunks.
     pub fn discard_restore(id: Str) -> Self {
         Self::RestoreCommit { id, chunks: 0 }
@@ -505,8 +546,8 @@ impl Command {
         let is_gateway = |entry: &ConfigEntry| entry.kind() == EntryKind::TerminatingGateway;
         match self.unwrapped() {
             Self::ConfigEntrySet { entry, .. } => is_gateway(entry),
-            Self::EntryChange(change) => {
-                matches!(&**change, EntryChange::Set { entry, .. } if is_gateway(entry))
+            changes @ (Self::EntryChange(_) | Self::EntryChanges(_)) => {
+                changes.entry_changes().iter().filter_map(EntryChange::entry).any(is_gateway)
             }
             Self::ReplicateConfigEntries { set, .. } => set.iter().any(is_gateway),
             Self::Batch(commands) => commands.iter().any(Self::writes_terminating_gateway),
@@ -524,11 +565,7 @@ impl Command {
             Self::FederationStateSet { .. } | Self::FederationStateDelete { .. } => {
                 Facts { writer: Writer::AnyServer, ..global(FIRST) }
             }
-            Self::Batch(commands) => commands.iter().map(Self::facts).fold(local(FIRST), |all, one| Facts {
-                writer: all.writer.max(one.writer),
-                global: all.global || one.global,
-                format: all.format.max(one.format),
-            }),
+            Self::Batch(commands) => commands.iter().map(Self::facts).fold(local(FIRST), Facts::and),
             Self::Kv { op, .. } => local(op.format()),
             Self::Txn { ops, .. } => local(ops.iter().map(TxnOp::format).max().unwrap_or(FIRST)),
             Self::ReplicateConfigEntries { set, delete } => {
@@ -582,10 +619,8 @@ impl Command {
             Self::EnableGatewayVips | Self::ReplicateTenancies(_) => own(3),
             Self::Peering(_) => own(peering::FORMAT),
             Self::Acl(command) => Facts { writer: command.writer(), global: command.is_global(), format: 2 },
-            Self::EntryChange(change) => match &**change {
-                EntryChange::Set { entry, .. } => of_entry(entry.kind(), entry.format().max(2)),
-                EntryChange::Delete { kind, .. } => of_entry(*kind, kind.format().max(2)),
-            },
+            Self::EntryChange(change) => change.facts(),
+            Self::EntryChanges(changes) => changes.iter().map(EntryChange::facts).fold(local(6), Facts::and),
         }
     }
 

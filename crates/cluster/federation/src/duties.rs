@@ -219,6 +219,13 @@ impl Duties {
         let commands = kind.plan(&local.result, remote).ok_or_else(|| {
             RequestError::Malformed("unexpected response type from the primary datacenter".into())
         })?;
+        if let Some(all) = crate::replicate::joined(&commands) {
+            match tenancies.submit(None, &self.settings.token, all).await {
+                // An entry that an older server cannot read must not hold back the others.
+                Err(RequestError::Refused(_)) => {}
+                done => return done.map(drop),
+            }
+        }
         for command in commands {
             tenancies.submit(None, &self.settings.token, command).await?;
         }

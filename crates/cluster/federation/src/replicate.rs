@@ -9,6 +9,7 @@ use types::{
     entry::{ConfigEntry, EntryKey, EntryKind},
     query::{Query, QueryResult},
     record::{CheckServiceNode, FederationState, RaftIndex},
+    validate::limits::ENTRY_CHANGES_BYTES_MAX,
 };
 
 /// Maximum rows per command, to bound the size of log entries.
@@ -109,6 +110,21 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     commands.extend(batches([wildcards, set_last].concat(), delete_last, command));
     commands.extend(batches(gateways, Vec::new(), command));
     commands
+}
+
+/// Joins the commands that replicate config entries, so that proxies see no part of what the primary wrote at once. `None` if there is
+/// nothing to join, or too much.
+pub(crate) fn joined(commands: &[Command]) -> Option<Command> {
+    let (mut all_set, mut all_delete) = (Vec::new(), Vec::new());
+    // Twice the limit of one write, because this datacenter may have missed others.
+    let fits =
+        commands.len() > 1 && commands.iter().map(encoded_size).sum::<usize>() <= 2 * ENTRY_CHANGES_BYTES_MAX;
+    for command in fits.then_some(commands)? {
+        let Command::ReplicateConfigEntries { set, delete } = command else { return None };
+        all_set.extend_from_slice(set);
+        all_delete.extend_from_slice(delete);
+    }
+    Some(Command::ReplicateConfigEntries { set: all_set, delete: all_delete })
 }
 
 fn states(local: &[Arc<FederationState>], remote: &[Arc<FederationState>]) -> Vec<Command> {
@@ -271,7 +287,11 @@ mod tests {
             })
             .collect();
         assert_eq!(sizes, [(128, 0), (128, 0), (44, 0)]);
-        assert_eq!(Kind::ConfigEntries.plan(&of(300), &of(0)).unwrap().len(), 3);
+        let deletions = Kind::ConfigEntries.plan(&of(300), &of(0)).unwrap();
+        assert_eq!(deletions.len(), 3);
+        assert!(
+            matches!(joined(&deletions), Some(Command::ReplicateConfigEntries { delete, .. }) if delete.len() == 300)
+        );
     }
 
     #[test]

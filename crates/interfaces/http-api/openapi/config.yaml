@@ -61,6 +61,18 @@ operations:
     body: ConfigPlanRequest
     responses:
       "200": ConfigPlan | The plan.
+  PUT /v1/config-txn:
+    id: config_txn
+    summary: Write and delete config entries at once
+    about: All changes are applied, or none. Not in Consul. See [Write several entries](../how-to/config-plan.md#write-several-entries).
+    acl: the write permission of each entry
+    params:
+      cas: flag | Each item's `ModifyIndex` must be that of the stored entry. Without one, the entry must not exist.
+    body: ConfigPlanRequest
+    responses:
+      "200": boolean | Always true.
+      "409": text/plain | An entry has another `ModifyIndex`.
+      "501": text/plain | The entries can only be written one by one, because a server is older or they belong to two datacenters.
 
 objects:
   ConfigCheck:
@@ -76,7 +88,7 @@ objects:
       Field!: string | The path of the field; empty for the whole entry.
       Message!: string | What is wrong.
   ConfigPlanRequest:
-    about: The changes to preview.
+    about: A set of changes.
     fields:
       Entries: ConfigEntry[]? | Entries to write.
       Delete: ConfigEntryBase[]? | Entries to delete.
@@ -98,6 +110,7 @@ objects:
       ModifyIndex!: uint64 | `ModifyIndex` of the stored entry, or 0.
       Fields!: object[] | The values that differ, each with `Path`, `Before` and `After`.
       Error!: string | Why the servers would refuse it; empty if they would not.
+      NeedsOneWrite!: boolean | Whether the servers accept it only together with other changes.
       Writable!: boolean | Whether the token may write the entry.
   ConfigCall:
     about: Requests of one service whose outcome would change.
@@ -111,6 +124,7 @@ objects:
       ExceptMethods!: string[] | Methods that are not included.
       Change!: string | The first of `Effects`.
       Effects!: string[] | Any of `denied`, `allowed`, `rerouted` and `conditions`.
+      MayFailMeanwhile!: boolean | Whether requests may be denied while only the caller's or only the callee's proxy has the change.
       Before!: ConfigOutcome[] | Outcomes before the change. Empty without a route.
       After!: ConfigOutcome[] | Outcomes after the change. Empty without a route.
   ConfigOutcome:
@@ -129,4 +143,4 @@ objects:
       Meta: string{}? | Metadata.
       Hash: any | An unsigned 64-bit integer that changes with the content. Ignored in requests.
       CreateIndex: uint64 | Raft index of its creation. Ignored in requests.
-      ModifyIndex: uint64 | Raft index of its last change. Ignored in requests.
+      ModifyIndex: uint64 | Raft index of its last change. Ignored in requests, except by `/v1/config-txn?cas`.

@@ -225,6 +225,7 @@ pub(crate) const TABLE: &[Route] = routes! {
     ENTRIES   "/v1/config/" => Get THERE Read(config::get, config::show, Meta::Index), Delete THERE wait(config::delete);
     ENTRIES   "/v1/config-check" => Get ITEMS wait(config_plan::check);
     ENTRIES   "/v1/config-plan" => Post ITEMS wait(config_plan::plan);
+    ENTRIES   "/v1/config-txn" => Put THERE wait(config_plan::txn::put);
     SERVERS   "/v1/exported-services" => Get THERE wait(exports::list);
     SERVERS   "/v1/imported-services" => Get THERE wait(exports::imported);
     SERVERS   "/api/multicluster/v2/" =>

@@ -490,12 +490,18 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         Command::ConfigEntryDelete { tenancy, kind, name, .. } => {
             change_entry(caller, *kind, tenancy, name)?;
         }
-        Command::EntryChange(change) => match &**change {
-            EntryChange::Set { entry, .. } => set_entry(store, caller, entry)?,
-            EntryChange::Delete { tenancy, kind, name, .. } => {
-                change_entry(caller, *kind, tenancy, name)?;
+        // An empty write would need no permission, and still be logged.
+        Command::EntryChanges(changes) if changes.is_empty() => return Err(denied().into()),
+        Command::EntryChange(_) | Command::EntryChanges(_) => {
+            for change in command.entry_changes() {
+                match change {
+                    EntryChange::Set { entry, .. } => set_entry(store, caller, entry)?,
+                    EntryChange::Delete { tenancy, kind, name, .. } => {
+                        change_entry(caller, *kind, tenancy, name)?;
+                    }
+                }
             }
-        },
+        }
         Command::Export(command) => {
             let owner = command.tenancy();
             caller.require(&entry_write(EntryKind::ExportedServices, &owner, owner.partition())?)?;

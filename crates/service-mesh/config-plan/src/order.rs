@@ -12,8 +12,9 @@ use std::{
     sync::Arc,
 };
 use types::{
-    Str,
-    entry::{ConfigEntry, EntryBody, EntryKind},
+    Str, Tenancy,
+    command::EntryChange,
+    entry::{ConfigEntry, EntryBody, EntryKey, EntryKind},
     names::{ANY, fold},
 };
 
@@ -93,11 +94,33 @@ impl Proposal {
             modify_index,
             fields,
             error: String::new(),
+            needs_one_write: false,
             writable,
         }
     }
 
-    fn try_on(&self, draft: &mut Draft, cluster: &Cluster) -> Result<(), Str> {
+    /// The change to submit, with the expected modify index.
+    pub fn to_change(&self, cas: Option<u64>) -> EntryChange {
+        let entry = &*self.entry;
+        match self.is_deletion {
+            true => EntryChange::Delete {
+                tenancy: entry.tenancy.clone(),
+                kind: entry.kind(),
+                name: entry.name.clone(),
+                cas,
+            },
+            false => EntryChange::Set { entry: entry.clone(), cas },
+        }
+    }
+
+    fn apply_to(&self, entries: &mut BTreeMap<(Tenancy, EntryKey), Arc<ConfigEntry>>) {
+        match self.is_deletion {
+            true => entries.remove(&key(&self.entry)),
+            false => entries.insert(key(&self.entry), self.entry.clone()),
+        };
+    }
+
+    fn check_owner(&self, cluster: &Cluster) -> Result<(), Str> {
         let tenancy = &self.entry.tenancy;
         if !cluster.is_filtered && tenancy.namespace() != ANY && !cluster.namespaces.contains(tenancy) {
             return Err(format!(
@@ -107,8 +130,17 @@ impl Proposal {
             )
             .into());
         }
+        Ok(())
+    }
+
+    fn try_on(&self, draft: &mut Draft, cluster: &Cluster) -> Result<(), Str> {
+        self.check_owner(cluster)?;
         if self.is_deletion { draft.delete(&self.entry) } else { draft.set(&self.entry) }
     }
+}
+
+fn key(entry: &ConfigEntry) -> (Tenancy, EntryKey) {
+    (entry.tenancy.clone(), entry.key())
 }
 
 fn sources(entry: &ConfigEntry) -> BTreeSet<[Str; 5]> {
@@ -124,7 +156,6 @@ pub(crate) async fn apply(
     proposals: &[Proposal],
     permissions: &dyn Permissions,
 ) -> (Vec<Change>, Vec<Arc<ConfigEntry>>) {
-    let key = |entry: &ConfigEntry| (entry.tenancy.clone(), entry.key());
     let mut entries: BTreeMap<_, _> =
         cluster.entries.iter().map(|entry| (key(entry), entry.clone())).collect();
     let stored = |proposal: &Proposal| entries.get(&key(&proposal.entry)).map(Arc::as_ref);
@@ -144,16 +175,23 @@ pub(crate) async fn apply(
                 pending.push((proposal, Change { error: error.into(), ..change }));
                 continue;
             }
-            match proposal.is_deletion {
-                true => entries.remove(&key(&proposal.entry)),
-                false => entries.insert(key(&proposal.entry), proposal.entry.clone()),
-            };
+            proposal.apply_to(&mut entries);
             changes.push(Change { error: String::new(), ..change });
         }
         if changes.len() == accepted {
             break;
         }
     }
-    changes.extend(pending.into_iter().map(|(_, change)| change));
+    let rest: Vec<_> = pending.iter().map(|(proposal, _)| proposal.to_change(None)).collect();
+    let needs_one_write = pending.iter().all(|(proposal, _)| proposal.check_owner(cluster).is_ok())
+        && draft.check_together(&rest).is_ok();
+    for (proposal, change) in pending {
+        if needs_one_write {
+            proposal.apply_to(&mut entries);
+            changes.push(Change { error: String::new(), needs_one_write, ..change });
+        } else {
+            changes.push(change);
+        }
+    }
     (changes, entries.into_values().collect())
 }

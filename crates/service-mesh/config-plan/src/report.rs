@@ -40,6 +40,9 @@ pub struct Change {
     pub fields: Vec<FieldChange>,
     /// The error with which the servers would reject the change; empty if they would accept it.
     pub error: String,
+    /// Whether the servers accept the change only together with others, because no order of single writes is valid.
+    #[serde(default)]
+    pub needs_one_write: bool,
     /// Whether the requester may write the entry.
     pub writable: bool,
 }
@@ -84,6 +87,9 @@ pub struct Call {
     pub change: Effect,
     /// How the requests' outcome would differ after the change.
     pub effects: BTreeSet<Effect>,
+    /// Whether requests that succeed before and after may be denied while only the caller's or only the callee's proxy has the change.
+    #[serde(default)]
+    pub may_fail_meanwhile: bool,
     /// The outcomes before the change; empty if there is no route.
     pub before: Vec<Outcome>,
     /// The outcomes after the change; empty if there is no route.

@@ -311,3 +311,29 @@ fn a_plan_pauses_for_each_entry_and_each_class_of_requests() {
         assert!(write_in_steps(&cluster(&[]), &entries).1 >= 100);
     }
 }
+
+#[test]
+fn a_call_that_may_fail_while_the_change_spreads_is_named() {
+    let to = |service: &str| router(json!({ "PathPrefix": "/x" }), json!({ "Service": service }));
+    let access = |service, action: &str| intention("web", service, action.into());
+    let mut stored = cluster(&[to("one"), access("one", "allow"), access("two", "allow")]);
+    stored.instances.extend(["one", "two"].map(|name| sidecar(name, "", &[])));
+    let may_fail = |entries: &[_]| {
+        Vec::from_iter(write(&stored, entries).calls.iter().map(|call| call.may_fail_meanwhile))
+    };
+    assert_eq!(may_fail(&[to("two")]), [false]);
+    assert_eq!(may_fail(&[to("two"), access("one", "deny")]), [true]);
+}
+
+#[test]
+fn changes_without_a_valid_order_are_accepted_together() {
+    let protocol = |name, protocol: &str| entry("service-defaults", name, json!({ "Protocol": protocol }));
+    let stored = cluster(&[router(json!({ "PathPrefix": "/x" }), json!({ "Service": "two" }))]);
+    let outcome = |entries: &[_]| {
+        Vec::from_iter(
+            write(&stored, entries).changes.iter().map(|one| (one.error.is_empty(), one.needs_one_write)),
+        )
+    };
+    assert_eq!(outcome(&[protocol("api", "grpc"), protocol("two", "grpc")]), [(true, true); 2]);
+    assert_eq!(outcome(&[protocol("api", "grpc"), protocol("two", "http2")]), [(false, false); 2]);
+}

@@ -29,6 +29,17 @@ pub struct Facts {
     pub format: u8,
 }
 
+impl Facts {
+    /// The properties of a command that holds both.
+    pub(super) fn and(self, other: Self) -> Self {
+        Self {
+            writer: self.writer.max(other.writer),
+            global: self.global || other.global,
+            format: self.format.max(other.format),
+        }
+    }
+}
+
 /// A client command that is applied in a single datacenter.
 pub(super) const fn local(format: u8) -> Facts {
     Facts { writer: Writer::Agent, global: false, format }

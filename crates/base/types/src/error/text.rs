@@ -14,6 +14,10 @@ pub const NOT_REPLICATED: &str =
     "ACL tokens have not been replicated yet and the primary datacenter is unreachable: ACL not found";
 /// The token lost access to the whole result during a blocking query.
 pub const RIGHTS_CHANGED: &str = "Permission denied: what the token may read has changed while the request was waiting, and nothing is left of the answer";
+/// The end of the message for a failed check-and-set in a set of config entries.
+pub const STALE_ENTRY: &str = "does not have the expected ModifyIndex";
+/// A set of config entries that one Raft log cannot hold.
+pub const TWO_DATACENTERS: &str = "each datacenter has its own exported-services and sameness-group entries, while the others are written in the primary";
 /// Users may not write this kind of configuration entry.
 pub const CONTROLLER_ONLY: &str = "Permission denied: only writeable by controller";
 /// A client agent is above `limits.rpc_rate`.

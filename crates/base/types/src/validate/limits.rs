@@ -21,6 +21,10 @@ pub const REQUEST_CHECKS_MAX: usize = 4096;
 pub const CHECK_TAGS_MAX: usize = 250_000;
 /// Maximum number of services and checks that one transaction moves by renaming a node that it has already renamed.
 pub const RENAMED_ROWS_MAX: usize = 10_000;
+/// Maximum number of config entries that one request plans, or writes and deletes.
+pub const ENTRY_CHANGES_MAX: usize = 10_000;
+/// Maximum stored size of the config entries of one write.
+pub const ENTRY_CHANGES_BYTES_MAX: usize = 8 << 20;
 
 /// Checks the length of a descriptive name, which may contain any character.
 ///

@@ -2,7 +2,7 @@
 
 use crate::envelope::Body;
 use types::{
-    command::{Command, EntryChange},
+    command::Command,
     entry::{EntryKind, RequestArea},
     query::Query,
 };
@@ -92,10 +92,7 @@ fn entry_kind(command: &Command) -> Option<EntryKind> {
     match command {
         Command::ConfigEntrySet { entry, .. } => Some(entry.kind()),
         Command::ConfigEntryDelete { kind, .. } => Some(*kind),
-        Command::EntryChange(change) => Some(match &**change {
-            EntryChange::Set { entry, .. } => entry.kind(),
-            EntryChange::Delete { kind, .. } => *kind,
-        }),
+        Command::EntryChange(change) => Some(change.kind()),
         _ => None,
     }
 }
@@ -110,7 +107,7 @@ fn of_command(command: &Command) -> Option<RequestArea> {
         Command::Register(_) | Command::Deregister(_) | Command::CheckStatus(_) => RequestArea::Catalog,
         Command::Kv { .. } | Command::KvHistory(_) | Command::KvReplica(_) => RequestArea::Kv,
         Command::Txn { .. } => RequestArea::Txn,
-        Command::Export(_) => RequestArea::ConfigEntry,
+        Command::Export(_) | Command::EntryChanges(_) => RequestArea::ConfigEntry,
         Command::ConfigEntrySet { .. } | Command::ConfigEntryDelete { .. } | Command::EntryChange(_) => {
             of_kind(entry_kind(command))
         }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod request;
+pub(crate) mod txn;
 
 use super::common::ReplyFuture;
 use crate::{context::Ctx, error::HttpError, reply::Reply};

@@ -31,7 +31,10 @@ pub(super) async fn compare(
 ) -> Result<Vec<Call>, TooLarge> {
     let (mut paths, mut methods) = (BTreeSet::from([Paths::all()]), BTreeSet::from([""]));
     let scratch = Budget::default();
-    for side in sides {
+    // The caller's rules with the callee's other intentions, as while the change spreads.
+    let mixed = [0, 1].map(|i| Side { rules: sides[i].rules, version: sides[1 - i].version });
+    let mixed = if sides[0].rules == sides[1].rules { &[][..] } else { &mixed };
+    for side in sides.iter().chain(mixed) {
         pause().await;
         budget.spend(LOOKUP_STEPS * (1 + table::size(side.rules)))?;
         for (class, named) in side.rules.iter().flat_map(|rule| side.distinctions(source, rule)) {
@@ -50,7 +53,14 @@ pub(super) async fn compare(
             let [before, after] = sides.map(|side| side.evaluate(source, &class, method, budget));
             let (before, after) = (before?, after?);
             let both = || before.iter().chain(&after);
-            if before == after || both().all(|branch| branch.verdict.access == Access::Denied) {
+            let is_denied = |branch: &Branch<'_>| branch.verdict.access == Access::Denied;
+            let mut may_fail = false;
+            if !(before.is_empty() || after.is_empty() || both().any(is_denied)) {
+                for side in mixed {
+                    may_fail |= side.evaluate(source, &class, method, budget)?.iter().any(is_denied);
+                }
+            }
+            if (before == after && !may_fail) || both().all(is_denied) {
                 return Ok(None);
             }
             scratch.store(
@@ -58,7 +68,7 @@ pub(super) async fn compare(
                     .map(|branch| size_of::<Branch<'_>>() + branch.name.len() + branch.condition.len())
                     .sum(),
             )?;
-            Ok(Some((before, after)))
+            Ok(Some((before, after, may_fail)))
         };
         let mut results = Vec::new();
         for method in &methods {
@@ -70,13 +80,25 @@ pub(super) async fn compare(
 
     let mut calls = Vec::new();
     for (requests, result) in requests::merge(&rows, &methods) {
-        let Some((before, after)) = result else { continue };
-        let effects = effects(before, after);
+        let Some((before, after, may_fail_meanwhile)) = result else { continue };
+        // Equal outcomes are listed only if the requests are rewritten differently.
+        let effects = if before == after { [Effect::Rerouted].into() } else { effects(before, after) };
         let [before, after] = [before, after].map(|branches| branches.iter().map(Branch::outcome).collect());
         let (source, destination, request) =
             (source.to_string(), destination.to_owned(), requests::describe(&requests));
         let change = effects.first().copied().unwrap_or(Effect::Conditions);
-        calls.push(Call { source, destination, request, requests, change, effects, before, after });
+        let may_fail_meanwhile = *may_fail_meanwhile;
+        calls.push(Call {
+            source,
+            destination,
+            request,
+            requests,
+            change,
+            effects,
+            may_fail_meanwhile,
+            before,
+            after,
+        });
     }
     budget.keep(&calls)?;
     Ok(calls)

@@ -101,15 +101,15 @@ pub(super) async fn for_log(
             "only a secondary datacenter can accept a primary, and this is the primary".into(),
         ));
     }
-    if matches!(command, Command::KvHistory(_) | Command::KvReplica(_)) {
-        // Catch up first: a new leader may not yet have applied the command that configured this KV prefix.
+    if matches!(command, Command::KvHistory(_) | Command::KvReplica(_) | Command::EntryChanges(_)) {
+        // Catch up first: a new leader may not yet have applied the writes on which the admission of this one depends.
         Box::pin(service.reach_read_point(server, deadline)).await?;
     }
     {
         let store = server.hub.load();
         store.use_stored_check(&mut command).map_err(RequestError::Refused)?;
-        store.admit(&command).map_err(RequestError::Refused)?;
         store.use_stored_cas(&mut command);
+        store.admit(&command).map_err(RequestError::Refused)?;
         store.use_stored_link_names(&mut command);
     }
     command = catalog::prepare(command).map_err(RequestError::Refused)?;
@@ -118,9 +118,10 @@ pub(super) async fn for_log(
     if catalog::writes_exports(&command) {
         // Catch up first: a new leader may not yet have applied the latest export resources.
         Box::pin(service.reach_read_point(server, deadline)).await?;
-        let conversion = server.hub.load().export_conversion(&command);
-        if let Some(conversion) = conversion.filter(|conversion| is_understood(conversion.format())) {
-            command = Command::Batch(vec![conversion, command]);
+        let mut batch = server.hub.load().export_conversions(&command);
+        if batch.first().is_some_and(|conversion| is_understood(conversion.format())) {
+            batch.push(command);
+            command = Command::Batch(batch);
             is_wrapped = true;
         }
     }

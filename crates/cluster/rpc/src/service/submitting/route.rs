@@ -20,6 +20,13 @@ pub(super) enum Route {
 impl Service {
     /// Decides which datacenter applies a write. A write of global data is readdressed to the primary datacenter.
     pub(super) fn route(&self, server: &ServerSide, write: &mut Write) -> Result<Route, RequestError> {
+        let datacenter = write.datacenter.as_deref().unwrap_or(&self.config.datacenter);
+        if write.command.entry_changes().iter().any(|change| !change.kind().is_shared())
+            && write.command.is_global()
+            && !datacenter.eq_ignore_ascii_case(&self.config.primary)
+        {
+            return Err(RequestError::Refused(types::error::text::TWO_DATACENTERS.into()));
+        }
         if write.command.is_global() && !is_local_token(server, &write.command) {
             write.datacenter = Some(self.config.primary.0.clone());
         }

@@ -1,4 +1,4 @@
-//! Decodes the request body of `/v1/config-plan`.
+//! Decodes the request body of `/v1/config-plan` and `/v1/config-txn`.
 
 use crate::error::HttpError;
 use api::entry::older_clients::{self, FIELDS_KEY};
@@ -10,10 +10,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use types::{
     Tenancy,
     entry::{ConfigEntry, EntryKind},
+    validate::limits::ENTRY_CHANGES_MAX,
 };
-
-/// Maximum number of entries and deletions in one plan.
-const PROPOSALS_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -30,19 +28,20 @@ pub(super) async fn decode(body: &[u8], tenancy: &Tenancy) -> Result<Vec<Proposa
     for (key, values, is_deletion) in [("Entries", body.entries, false), ("Delete", body.delete, true)] {
         for (i, mut value) in values.into_iter().flatten().enumerate() {
             pause().await;
-            if proposals.len() == PROPOSALS_MAX {
-                return Err(refuse(format!("a plan can have at most {PROPOSALS_MAX} entries")));
+            if proposals.len() == ENTRY_CHANGES_MAX {
+                return Err(refuse(format!("a request can have at most {ENTRY_CHANGES_MAX} entries")));
             }
             // Drop the name when the `mesh` entry is deleted. A deletion request always includes a name, but a `mesh` entry has no `Name`
             // field.
             if is_deletion && value["Kind"] == EntryKind::Mesh.as_str() {
                 value["Name"] = Json::Null;
             }
-            let entry = api::entry::decode_for(&value, tenancy).map_err(|error| {
+            let mut entry = api::entry::decode_for(&value, tenancy).map_err(|error| {
                 let mistakes = explain(&value);
                 let why = if mistakes.is_empty() { error.to_string() } else { mistakes.join("\n") };
                 refuse(format!("{key}[{i}]: {why}"))
             })?;
+            entry.index.modify = value["ModifyIndex"].as_u64().unwrap_or_default();
             proposals.push(Proposal { entry: Arc::new(entry), is_deletion });
         }
     }
@@ -71,7 +70,7 @@ pub(super) async fn prepare(
         };
         prepared.map_err(|why| HttpError::bad_request(format!("{}: {why}", label(entry))))?;
         if !seen.insert((entry.tenancy.clone(), entry.key())) {
-            return Err(HttpError::bad_request(format!("{} is in the plan twice", label(entry))));
+            return Err(HttpError::bad_request(format!("{} is in the request twice", label(entry))));
         }
     }
     Ok(())

@@ -2,7 +2,9 @@
 
 pub(super) mod check;
 mod files;
+mod owner;
 pub(super) mod plan;
+pub(super) mod txn;
 pub(super) mod write;
 
 use super::{Command, Common, Context, Failure, Outcome};

@@ -3,6 +3,7 @@
 use super::{
     check::{FORMAT, wants_json},
     files::{Files, one_line},
+    owner,
 };
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
@@ -38,6 +39,8 @@ pub(in crate::commands) static PLAN: Command = Command {
             "Exit with 3 on these effects, separated by commas: denied, allowed, rerouted, conditions, or change for any changed entry.",
         ),
         FORMAT,
+        owner::OWNER,
+        owner::PRUNE,
     ],
     common: Common::ServerTenancy,
     run,
@@ -79,13 +82,16 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if let Some(unknown) = fail_on.iter().find(|word| !FAIL_ON.contains(&word.as_str())) {
         return Err(Failure::new(format!("Invalid -fail-on {unknown:?}: use {}", FAIL_ON.join(", "))));
     }
-    let deletions =
+    let mut deletions =
         session.flags.list("delete").iter().map(|name| deletion(name)).collect::<Result<Vec<_>, _>>()?;
     if session.flags.args.is_empty() && deletions.is_empty() {
         return Err(Failure::with_help("Name at least one file or directory, or use -delete"));
     }
     let client = session.client()?;
-    let files = Files::read(session, &client.tenancy())?;
+    let mut files = Files::read(session, &client.tenancy())?;
+    if owner::is_given(session) {
+        deletions.extend(owner::claim(session, &client, &mut files)?.into_iter().map(|pruned| pruned.item));
+    }
     let mut plan = request(&client, &files, &deletions, Params::new())?;
     for missing in plan.changes.iter().filter(|one| one.action == Action::None && one.modify_index == 0) {
         session.io.warn(format!("Warning: -delete: {} does not exist", missing.entry));
@@ -94,12 +100,16 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if as_json {
         session.io.put(&api::encode::pretty(json!(plan).to_string().as_bytes()));
     } else {
-        describe(&plan).iter().for_each(|line| session.io.say(printable(line)));
+        show(session, &plan);
     }
     if !plan.new_problems.is_empty() || plan.changes.iter().any(|change| !change.error.is_empty()) {
         return Err(Failure::silent(2));
     }
     if fail_on.iter().any(|effect| has_effect(&plan, effect)) { Err(Failure::silent(3)) } else { Ok(()) }
+}
+
+pub(super) fn show(session: &mut Context<'_, '_>, plan: &Plan) {
+    describe(plan).iter().for_each(|line| session.io.say(printable(line)));
 }
 
 fn deletion(label: &str) -> Result<Value, Failure> {
@@ -207,7 +217,7 @@ fn change(change: &Change) -> Vec<String> {
     lines
 }
 
-fn call(call: &Call) -> [String; 3] {
+fn call(call: &Call) -> Vec<String> {
     let outcome = |one: &report::Outcome| {
         let share = if one.percent < 100.0 { format!("{}% to ", one.percent) } else { String::new() };
         format!("{share}{} ({})", one.target, word(one.access))
@@ -221,5 +231,12 @@ fn call(call: &Call) -> [String; 3] {
     });
     let effects = Vec::from_iter(call.effects.iter().map(word)).join(", ");
     let title = format!("{effects}: {} => {} {}", call.source, call.destination, call.request);
-    [title.trim_end().to_owned(), format!("  before: {before}"), format!("  after:  {after}")]
+    let mut lines =
+        vec![title.trim_end().to_owned(), format!("  before: {before}"), format!("  after:  {after}")];
+    lines.extend(
+        call.may_fail_meanwhile.then(|| {
+            "  may be denied for a moment, until the proxies of both sides have the change".to_owned()
+        }),
+    );
+    lines
 }

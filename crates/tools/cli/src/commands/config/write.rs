@@ -3,7 +3,8 @@
 use super::{
     MODIFY_INDEX, check,
     files::{self, File, Files},
-    plan,
+    owner, plan,
+    txn::{self, Unwritten},
 };
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
@@ -11,6 +12,7 @@ use crate::{
 };
 use api::entry::older_clients::FIELDS_KEY;
 use api_client::blocking::{Client, Params};
+use config_plan::report::Change;
 use entries::lint::{self, Problem};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 use types::entry::{ConfigEntry, EntryBody};
@@ -21,8 +23,8 @@ pub(in crate::commands) static WRITE: Command = Command {
     usage: "[options] FILE|DIRECTORY...",
     about: "Writes the configuration entry from each FILE, or from stdin if FILE is -. The\n\
             format is HCL or JSON, with keys in either style: ServiceSubset or\n\
-            service_subset. Several entries are validated together, and then written one\n\
-            by one in an order that works. Likely mistakes cause warnings.",
+            service_subset. Several entries are written at once: all of them, or none.\n\
+            With -prune, it first shows the plan. Likely mistakes cause warnings.",
     flags: &[
         Flag::new(
             "cas",
@@ -30,6 +32,8 @@ pub(in crate::commands) static WRITE: Command = Command {
             "Check-and-set: write only if -modify-index matches (0: the entry must not exist).",
         ),
         MODIFY_INDEX,
+        owner::OWNER,
+        owner::PRUNE,
     ],
     common: Common::ServerTenancy,
     run,
@@ -40,7 +44,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         [] => Err(Failure::new(
             "Must provide exactly one positional argument to specify the config entry to write, or several files or directories",
         )),
-        [name] if !Path::new(name).is_dir() => {
+        [name] if !Path::new(name).is_dir() && !owner::is_given(session) => {
             let file = File::load(session, name)?;
             let client = session.client()?;
             write(session, &client, &file)?;
@@ -48,37 +52,84 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             warn(session, &client, &Files { valid, invalid: Vec::new() });
             Ok(())
         }
-        _ if session.flags.bool("cas") => Err(Failure::new("-cas needs a single file")),
+        _ if session.flags.bool("cas") => Err(Failure::new("-cas needs a single file, and no -owner")),
         _ => write_all(session),
     }
 }
 
-fn write_all(session: &mut Context<'_, '_>) -> Outcome {
-    let refuse = |reasons: Vec<String>| match reasons.is_empty() {
+fn refuse(reasons: &[String]) -> Outcome {
+    match reasons.is_empty() {
         true => Ok(()),
         false => Err(Failure::new(format!("Nothing was written:\n{}", reasons.join("\n")))),
-    };
-    let client = session.client()?;
-    let files = Files::read(session, &client.tenancy())?;
-    refuse(files.invalid.iter().map(files::describe).collect())?;
-
-    let changes = plan::request(&client, &files, &[], Params::new().flag("changes-only", true))?.changes;
-    let ordered: Vec<_> =
-        changes.iter().filter_map(|change| Some((&files.valid.get(change.position)?.0, change))).collect();
-    if ordered.len() != files.valid.len() {
-        return refuse(vec!["the agent's plan is not for these files".to_owned()]);
     }
-    let reasons = ordered.iter().filter_map(|(file, change)| match change.error.as_str() {
-        _ if !change.writable => {
-            Some(format!("{}: Permission denied: the token may not write {}", file.name, change.entry))
-        }
-        "" => None,
-        error => Some(format!("{}: {}", file.name, plan::with_remedy(error))),
-    });
-    refuse(reasons.collect())?;
+}
 
-    for (done, (file, _)) in ordered.iter().enumerate() {
-        write(session, &client, file).map_err(|failure| {
+fn write_all(session: &mut Context<'_, '_>) -> Outcome {
+    let client = session.client()?;
+    let mut files = Files::read(session, &client.tenancy())?;
+    refuse(&Vec::from_iter(files.invalid.iter().map(files::describe)))?;
+    let is_owned = owner::is_given(session);
+    let pruned = if is_owned { owner::claim(session, &client, &mut files)? } else { Vec::new() };
+    let deletions = Vec::from_iter(pruned.iter().map(|one| one.item.clone()));
+    if session.flags.bool("prune") {
+        plan::show(session, &plan::request(&client, &files, &deletions, Params::new())?);
+    }
+    let changes = || plan::request(&client, &files, &deletions, Params::new().flag("changes-only", true));
+    let entries = Vec::from_iter(files.valid.iter().map(|(file, _)| &file.value));
+    match txn::write(&client, &entries, &deletions, is_owned) {
+        Ok(()) => {
+            files.valid.iter().for_each(|(file, _)| report(session, &file.entry));
+            pruned.iter().for_each(|one| session.io.say(format!("Config entry deleted: {}", one.label)));
+        }
+        Err(Unwritten::NotTogether(why)) if is_owned => {
+            refuse(&[format!("-owner needs one write, but {why}")])?;
+        }
+        Err(Unwritten::NotTogether(why)) => write_each(session, &client, &files, &changes()?.changes, &why)?,
+        Err(Unwritten::Refused(failure)) => {
+            // A plan tells which files are at fault.
+            refuse(&changes().map(|plan| refusals(&files, &plan.changes)).unwrap_or_default())?;
+            return Err(failure);
+        }
+        Err(Unwritten::Failed(failure)) => return Err(failure),
+    }
+    warn(session, &client, &files);
+    Ok(())
+}
+
+fn refusals(files: &Files, changes: &[Change]) -> Vec<String> {
+    let reason = |change: &Change| {
+        let name = files.valid.get(change.position).map_or("-prune", |(file, _)| &file.name);
+        match change.error.as_str() {
+            _ if !change.writable => {
+                Some(format!("{name}: Permission denied: the token may not write {}", change.entry))
+            }
+            "" => None,
+            error => Some(format!("{name}: {}", plan::with_remedy(error))),
+        }
+    };
+    changes.iter().filter_map(reason).collect()
+}
+
+/// Writes the files in the order of `changes`, because they cannot be written together.
+fn write_each(
+    session: &mut Context<'_, '_>,
+    client: &Client,
+    files: &Files,
+    changes: &[Change],
+    why: &str,
+) -> Outcome {
+    let ordered =
+        Vec::from_iter(changes.iter().filter_map(|change| Some(&files.valid.get(change.position)?.0)));
+    if ordered.len() != files.valid.len() {
+        return refuse(&["the agent's plan is not for these files".to_owned()]);
+    }
+    refuse(&refusals(files, changes))?;
+    if let Some(change) = changes.iter().find(|change| change.needs_one_write) {
+        return refuse(&[format!("{} is valid only together with other entries, but {why}", change.entry)]);
+    }
+    session.io.warn(format!("Warning: writing the entries one by one, because {why}"));
+    for (done, file) in ordered.iter().enumerate() {
+        write(session, client, file).map_err(|failure| {
             let progress = format!(
                 "Stopped after {done} of {} entries. Run the command again to continue.",
                 ordered.len()
@@ -86,8 +137,11 @@ fn write_all(session: &mut Context<'_, '_>) -> Outcome {
             Failure { message: failure.message.map(|message| format!("{message}\n{progress}")), ..failure }
         })?;
     }
-    warn(session, &client, &files);
     Ok(())
+}
+
+fn label(entry: &ConfigEntry) -> String {
+    format!("{}/{}", entry.kind(), api::entry::shown_name(entry))
 }
 
 fn write(session: &mut Context<'_, '_>, client: &Client, file: &File) -> Outcome {
@@ -96,7 +150,7 @@ fn write(session: &mut Context<'_, '_>, client: &Client, file: &File) -> Outcome
     if session.flags.bool("cas") {
         query = query.with("cas", session.flags.number::<u64>("modify-index").unwrap_or(0).to_string());
     }
-    let label = format!("{}/{}", entry.kind(), api::entry::shown_name(entry));
+    let label = label(entry);
     let answer = client.put("/v1/config", client.scoped(query), body).map_err(|error| {
         let mistakes =
             file.prepared().err().map(|all| Vec::from_iter(all.iter().map(files::describe)).join("\n"));
@@ -108,7 +162,12 @@ fn write(session: &mut Context<'_, '_>, client: &Client, file: &File) -> Outcome
         let hint = "Its ModifyIndex is not the expected one. `praetor config read` shows the current entry.";
         return Err(Failure::new(format!("Config entry not updated: {label}")).advise(hint));
     }
-    session.io.say(format!("Config entry written: {label}"));
+    report(session, entry);
+    Ok(())
+}
+
+fn report(session: &mut Context<'_, '_>, entry: &ConfigEntry) {
+    session.io.say(format!("Config entry written: {}", label(entry)));
     if entry.meta.contains_key(FIELDS_KEY) {
         session.io.warn(format!(
             "Kept the stored Praetor fields, because the file has the Meta key {FIELDS_KEY:?}."
@@ -119,7 +178,6 @@ fn write(session: &mut Context<'_, '_>, client: &Client, file: &File) -> Outcome
             "WARNING: MutualTLSMode=permissive lets services accept unencrypted connections from anyone who can reach them.",
         );
     }
-    Ok(())
 }
 
 fn is_permissive(entry: &ConfigEntry) -> bool {

@@ -1,6 +1,12 @@
 //! `import -apply`: writes imported entries to a cluster.
 
-use crate::commands::{Context, Failure, Outcome, config::check::stored};
+use crate::commands::{
+    Context, Failure, Outcome,
+    config::{
+        check::stored,
+        txn::{self, Unwritten},
+    },
+};
 use api_client::{
     Path,
     blocking::{Client, Params},
@@ -10,7 +16,7 @@ use mesh_import::{Import, merge};
 use std::collections::BTreeSet;
 use types::{entry::ConfigEntry, names::DEFAULT};
 
-/// Validates the imported entries together with the stored entries, then writes each new or changed entry.
+/// Validates the imported entries together with the stored entries, then writes the new and changed entries.
 pub(super) fn run(session: &mut Context<'_, '_>, import: &mut Import) -> Outcome {
     let client = session.client()?;
     let plan = merge::plan(import, stored(&client)?, session.flags.bool("overwrite")).map_err(|errors| {
@@ -28,8 +34,18 @@ pub(super) fn run(session: &mut Context<'_, '_>, import: &mut Import) -> Outcome
             session.io.say(format!("Namespace created: {namespace}"));
         }
     }
+    let items = plan.writes.iter().map(item).collect::<Result<Vec<_>, _>>()?;
+    let is_written = match if items.is_empty() { Ok(()) } else { txn::write(&client, &items, &[], true) } {
+        Ok(()) => true,
+        Err(Unwritten::NotTogether(why)) => {
+            session.io.warn(format!("Warning: writing the entries one by one, because {why}"));
+            false
+        }
+        Err(Unwritten::Refused(failure) | Unwritten::Failed(failure)) => return Err(failure),
+    };
     for (done, entry) in plan.writes.iter().enumerate() {
-        write(&client, entry).map_err(|failure| {
+        let written = if is_written { Ok(()) } else { write(&client, entry) };
+        written.map_err(|failure| {
             let progress = format!("Stopped after {done} of {} entries; those listed on stdout were written. Run the command again to continue.", plan.writes.len());
             Failure { message: failure.message.map(|message| format!("{message}\n{progress}")), ..failure }
         })?;
@@ -40,6 +56,15 @@ pub(super) fn run(session: &mut Context<'_, '_>, import: &mut Import) -> Outcome
         unchanged => session.io.say(format!("Config entries unchanged: {unchanged}")),
     }
     Ok(())
+}
+
+fn item(entry: &ConfigEntry) -> Result<serde_json::Value, Failure> {
+    let mut body = Vec::new();
+    api::entry::encode(&mut body, entry);
+    let mut item: serde_json::Value =
+        serde_json::from_slice(&body).map_err(|error| Failure::new(format!("{}: {error}", label(entry))))?;
+    (item["Namespace"], item["ModifyIndex"]) = (entry.tenancy.namespace().into(), entry.index.modify.into());
+    Ok(item)
 }
 
 fn write(client: &Client, entry: &ConfigEntry) -> Outcome {
