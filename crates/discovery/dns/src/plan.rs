@@ -72,6 +72,11 @@ impl Lookup {
             (View::NotFound, Query::GroupHealth(group)) if self.minimum == MinimumStage::Pending => {
                 self.whole_service(&group.tenancy)
             }
+            (View::NotFound, Query::GroupHealth(group)) if group.passing_only && !group.group.is_empty() => {
+                // A minimum may keep instances that the servers have left out.
+                let query = Query::GroupHealth(Box::new(GroupLookup { passing_only: false, ..GroupLookup::clone(group) }));
+                Some(Self { query, minimum: MinimumStage::AfterGroup, ..self.clone() })
+            }
             (View::NotFound, _) => self.failover(config),
             (View::Undecided { has_healthy: false, .. }, _) if self.fails_over => {
                 Some(Self { minimum: MinimumStage::Pending, ..self.failover(config)? })
@@ -531,7 +536,8 @@ fn service_plan(
     let mut plan =
         lookup(LookupKind::Service(Str::new(service)), query, loc.datacenter.as_ref(), zone, config);
     if let Plan::Lookup(lookup) = &mut plan {
-        lookup.fails_over = kind == ServiceLookup::Plain && loc.datacenter.is_none() && loc.peer.is_none();
+        let is_located = loc.datacenter.is_some() || loc.peer.is_some() || loc.group.is_some();
+        lookup.fails_over = kind == ServiceLookup::Plain && !is_located;
     }
     Some(plan)
 }

@@ -460,6 +460,9 @@ fn a_non_terminal_has_the_soa_of_its_own_domain() {
 fn ports_with_minimum(name: &str, statuses: &[&str], only_passing: bool) -> Vec<u16> {
     let Plan::Lookup(mut lookup) = planned(name, A) else { panic!("no lookup") };
     let config = DnsConfig { only_passing, ..config() };
+    if let Query::GroupHealth(group) = &mut lookup.query {
+        group.passing_only = only_passing;
+    }
     let instance = |(status, port): (&&str, i64)| {
         let mut row = row(&format!("n{port}"), "10.0.0.1", "", port, status);
         let service = Arc::make_mut(&mut row.service);
@@ -490,7 +493,7 @@ fn ports_with_minimum(name: &str, statuses: &[&str], only_passing: bool) -> Vec<
 #[test]
 fn the_whole_service_decides_whether_a_minimum_acts() {
     for (suffix, only_passing) in
-        [("service.consul", false), ("service.consul", true), ("service.dc2.consul", false)]
+        [("service.consul", false), ("service.consul", true), ("service.dc2.consul", false), ("service.g.sg.consul", false)]
     {
         let ports =
             |name: &str, statuses| ports_with_minimum(&format!("{name}.{suffix}"), statuses, only_passing);
@@ -500,5 +503,8 @@ fn the_whole_service_decides_whether_a_minimum_acts() {
         assert_eq!(ports("t1.web", &["passing", "critical", "critical"]), [1]);
         assert_eq!(ports("web", &["critical"]), [0]);
         assert_eq!(ports("t7.web", &["critical"]), [0_u16; 0]);
+    }
+    for name in ["web.service.g.sg.consul", "t0.web.service.g.sg.consul"] {
+        assert_eq!(ports_with_minimum(name, &["critical"], true), [0]);
     }
 }
