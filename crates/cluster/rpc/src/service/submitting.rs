@@ -16,8 +16,8 @@ use crate::{
 use overload::current;
 use route::Route;
 use runtime::BoxFuture;
-use std::net::SocketAddr;
-use tokio::time::Instant;
+use std::{net::SocketAddr, time::Duration};
+use tokio::time::{Instant, timeout};
 use types::{
     RequestError, SecretToken, Str,
     command::{Command, CommandResponse},
@@ -26,6 +26,8 @@ use types::{
 
 /// Maximum number of times that a write is forwarded along leader hints.
 const HOPS_MAX: u8 = 3;
+/// How long a large write holds its place on the follower that forwarded it, until that has applied it.
+const APPLY_WAIT: Duration = Duration::from_millis(500);
 
 /// A write on its way to a leader.
 #[derive(Clone)]
@@ -123,13 +125,21 @@ impl Service {
         leader: SocketAddr,
         write: &Write,
     ) -> Result<(u64, CommandResponse), RequestError> {
+        // The leader admits writes at its own pace. This server is slower while it decodes them, and its reads wait for its backlog.
+        let is_large = current::request_bytes() > 0 && !server.consensus.is_stalled();
+        let admitted = match cost::class_of(&write.command) {
+            Some(class @ overload::Write::Other) if is_large => current::admit_write(class).await?,
+            _ => None,
+        };
         let mut write = write.clone();
         prepare::before_forwarding(server, &mut write.command);
         write.hops += 1;
-        submit_answer(
-            self.call_towards(server, leader, &self.wire(write.into()), Instant::now() + WRITE_TIMEOUT)
-                .await?,
-        )
+        let (request, deadline) = (self.wire(write.into()), Instant::now() + WRITE_TIMEOUT);
+        let (index, response) = submit_answer(self.call_towards(server, leader, &request, deadline).await?)?;
+        if admitted.is_some() && timeout(APPLY_WAIT, server.consensus.wait_applied(index)).await == Ok(true) {
+            current::charge(server.consensus.apply_time(index));
+        }
+        Ok((index, response))
     }
 }
 
