@@ -74,7 +74,10 @@ impl Lookup {
             }
             (View::NotFound, Query::GroupHealth(group)) if group.passing_only && !group.group.is_empty() => {
                 // A minimum may keep instances that the servers have left out.
-                let query = Query::GroupHealth(Box::new(GroupLookup { passing_only: false, ..GroupLookup::clone(group) }));
+                let query = Query::GroupHealth(Box::new(GroupLookup {
+                    passing_only: false,
+                    ..GroupLookup::clone(group)
+                }));
                 Some(Self { query, minimum: MinimumStage::AfterGroup, ..self.clone() })
             }
             (View::NotFound, _) => self.failover(config),

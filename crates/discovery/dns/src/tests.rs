@@ -492,9 +492,12 @@ fn ports_with_minimum(name: &str, statuses: &[&str], only_passing: bool) -> Vec<
 
 #[test]
 fn the_whole_service_decides_whether_a_minimum_acts() {
-    for (suffix, only_passing) in
-        [("service.consul", false), ("service.consul", true), ("service.dc2.consul", false), ("service.g.sg.consul", false)]
-    {
+    for (suffix, only_passing) in [
+        ("service.consul", false),
+        ("service.consul", true),
+        ("service.dc2.consul", false),
+        ("service.g.sg.consul", false),
+    ] {
         let ports =
             |name: &str, statuses| ports_with_minimum(&format!("{name}.{suffix}"), statuses, only_passing);
         assert_eq!(ports("web", &["passing", "critical"]), [0]);
