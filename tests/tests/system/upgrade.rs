@@ -131,12 +131,18 @@ fn archives_of_the_fifth_format_are_restored_whole() -> Result<()> {
 fn restore_archive(format: u8) -> Result<()> {
     let dir = harness::scratch("test-")?;
     let (recorded, archive) = unpack(&recording(format), dir.path())?;
-    // Start both agents with empty data directories instead of the recorded ones, so that all data comes from the restored archive.
+    // Start both agents without the recorded Raft state, so that it comes from the archive. They keep their own services and checks,
+    // because an agent removes all others from its node within seconds of a restore.
     let empty = harness::scratch("test-")?;
     configure(&recording(format), empty.path())?;
+    for node in ["server", "client"] {
+        std::fs::create_dir_all(empty.path().join(node))?;
+        for part in ["services", "checks"] {
+            std::fs::rename(dir.path().join(node).join(part), empty.path().join(node).join(part))?;
+        }
+    }
     let both = Datacenter::start(&binary()?, empty.path())?;
-    // Wait for each agent's first anti-entropy sync before restoring, or that sync would delete the restored services. It is done once the
-    // node has a WAN address.
+    // Wait for each agent's first anti-entropy sync before restoring. It is done once the node has a WAN address.
     for node in ["server", "client"] {
         let path = format!("/v1/catalog/node/{node}");
         let synced = || call(both.server(), "GET", &path, "", "").body.contains(r#""wan":"#).then_some(());
