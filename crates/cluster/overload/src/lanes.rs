@@ -21,6 +21,10 @@ const SHORT_QUEUE_PER_LANE: usize = 3;
 const ESTIMATE_MIN: Duration = Duration::from_micros(100);
 /// A caller's request may be overtaken by its cheaper ones for this many times its own cost.
 const OVERTAKEN_FOR: u32 = 4;
+/// A request that is known to take less is *brief*. It goes ahead of other callers, unless its own is this much over its share.
+pub(crate) const BRIEF: Duration = Duration::from_millis(10);
+/// How far ahead it goes, on the scale of [`Lanes::clock`]. The bound keeps brief requests of ever new callers from starving the rest.
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The order among one caller's requests: when each is due, and a number.
 type Place = (Instant, u64);
@@ -34,6 +38,7 @@ pub(crate) struct Seat {
     place: Place,
     state: State,
     has_run: bool,
+    is_brief: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,7 +54,14 @@ struct Share {
     /// The caller's use of the lanes, on the scale of [`Lanes::clock`].
     used: Duration,
     seats: usize,
-    waiting: BTreeMap<Place, Waker>,
+    waiting: BTreeMap<Place, Waiter>,
+    /// Its position in [`Lanes::order`].
+    rank: Duration,
+}
+
+struct Waiter {
+    waker: Waker,
+    is_brief: bool,
 }
 
 struct Grant {
@@ -65,7 +77,7 @@ pub(crate) struct Lanes {
     grants: Vec<Grant>,
     /// The callers with a seat, and those that have recently used more than their share.
     shares: AHashMap<u64, Share>,
-    /// The callers with a waiting request, by use.
+    /// The callers with a waiting request, by rank.
     order: BTreeSet<(Duration, u64)>,
     /// The time that a caller would have had by now if it had always had a seat.
     clock: Duration,
@@ -112,14 +124,28 @@ impl Lanes {
         share.seats += 1;
         (self.seats, self.numbers, self.backlog) =
             (self.seats + 1, self.numbers + 1, self.backlog + estimate);
-        Seat { caller, joined: now, estimate, place: (now, self.numbers), state: State::Idle, has_run: false }
+        let place = (now, self.numbers);
+        Seat { caller, joined: now, estimate, place, state: State::Idle, has_run: false, is_brief: false }
+    }
+
+    /// Says whether the seat's first turn will be brief. If a queued one no longer is, it loses its head start, and a grant.
+    pub(crate) fn expect(&mut self, seat: &mut Seat, is_brief: bool, waker: &Waker) {
+        match seat.state {
+            State::Idle => seat.is_brief = is_brief,
+            State::Queued if seat.is_brief && !is_brief && !seat.has_run => {
+                seat.is_brief = false;
+                self.grants.retain(|grant| grant.number != seat.place.1);
+                self.queue(seat, waker);
+            }
+            State::Queued | State::Running => {}
+        }
     }
 
     /// Takes a lane if it is the seat's turn, and otherwise queues it.
     pub(crate) fn claim(&mut self, seat: &mut Seat, waker: &Waker) -> bool {
         let waiting = self.shares.get_mut(&seat.caller).and_then(|share| share.waiting.get_mut(&seat.place));
         if let Some(stored) = waiting {
-            stored.clone_from(waker);
+            stored.waker.clone_from(waker);
             return false;
         }
         self.grants.retain(|grant| grant.number != seat.place.1);
@@ -135,7 +161,8 @@ impl Lanes {
 
     pub(crate) fn queue(&mut self, seat: &mut Seat, waker: &Waker) {
         (seat.place.0, seat.state) = (seat.joined + seat.estimate * OVERTAKEN_FOR, State::Queued);
-        self.change(seat.caller, |share| drop(share.waiting.insert(seat.place, waker.clone())));
+        let waiter = Waiter { waker: waker.clone(), is_brief: seat.is_brief && !seat.has_run };
+        self.change(seat.caller, |share| drop(share.waiting.insert(seat.place, waiter)));
     }
 
     /// Gives the lane back after a turn that took `cost`. All turns of the seat have taken `spent`.
@@ -169,7 +196,7 @@ impl Lanes {
         let &(_, caller) = self.order.first().filter(|_| self.free() > 0)?;
         let mut next = None;
         self.change(caller, |share| next = share.waiting.pop_first());
-        let ((_, number), waker) = next?;
+        let ((_, number), Waiter { waker, .. }) = next?;
         self.grants.push(Grant { caller, number, at: now });
         Some(waker)
     }
@@ -194,10 +221,12 @@ impl Lanes {
     /// Changes a caller's share, and keeps its position in `order`.
     fn change(&mut self, caller: u64, change: impl FnOnce(&mut Share)) {
         let Some(share) = self.shares.get_mut(&caller) else { return };
-        self.order.remove(&(share.used, caller));
+        self.order.remove(&(share.rank, caller));
         change(share);
-        if !share.waiting.is_empty() {
-            self.order.insert((share.used, caller));
+        if let Some((_, next)) = share.waiting.first_key_value() {
+            let goes_ahead = next.is_brief && share.used < self.clock + BRIEF;
+            share.rank = if goes_ahead { share.used } else { share.used + HEAD_START };
+            self.order.insert((share.rank, caller));
         }
     }
 }

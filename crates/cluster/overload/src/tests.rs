@@ -89,6 +89,42 @@ async fn the_excess_of_a_costly_kind_is_refused_before_it_does_any_work() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_brief_or_urgent_request_does_not_wait_for_each_caller_of_a_flood() {
+    const MS: Duration = Duration::from_millis(1);
+    let urgent = Request { origin: Origin { is_urgent: true, ..from(200).origin }, ..from(200) };
+    // The flood's own kind looks brief until its first request has ended.
+    for (ordinary, cost) in [(from(200), 3 * MS), (urgent, 30 * MS)] {
+        let (governor, mut tasks) = (governor(), JoinSet::new());
+        let (served, order) = mpsc::channel();
+        let flood = |host| Request { kind: from(1).kind, ..from(host) };
+        governor.costs.set(from(1).kind, 3 * MS);
+        governor.costs.set(ordinary.kind, cost);
+        let mut first = governor.with_lanes(|lanes| lanes.join(0, MS, Instant::now()));
+        assert!(governor.with_lanes(|lanes| lanes.claim(&mut first, std::task::Waker::noop())));
+        let mut ask = |request, cost| {
+            let served = served.clone();
+            tasks.spawn(governor.serve(request, async move {
+                current::turn_if_costly(0).await.unwrap();
+                current::charge(cost);
+                served.send(cost).unwrap();
+            }));
+        };
+        (1..30).for_each(|host| ask(flood(host), 50 * MS));
+        while governor.levels().costly < 30 {
+            tokio::task::yield_now().await;
+        }
+        governor.costs.set(from(1).kind, 50 * MS);
+        governor.with_lanes(|lanes| {
+            lanes.release(&mut first, 50 * MS, 50 * MS);
+            lanes.leave(first);
+        });
+        ask(ordinary, cost);
+        tasks.join_all().await;
+        assert_eq!(order.try_iter().position(|served| served == cost), Some(0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_room_a_read_is_refused_a_watch_waits_and_a_write_is_answered() {
     let governor = governor();
     let mut held = Vec::new();

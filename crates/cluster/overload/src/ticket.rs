@@ -3,7 +3,7 @@
 use crate::{
     Governor, Name, Request,
     costs::COSTLY,
-    lanes::Seat,
+    lanes::{BRIEF, Seat},
     memory::Reservation,
     stopwatch::Stopwatch,
     top::{Change, Usage},
@@ -178,6 +178,8 @@ impl Ticket {
         (self.has_room, self.is_yielding) = (false, false);
         let (had_turn, spent) = (std::mem::take(&mut self.has_turn), self.spent);
         if let Some(mut queued) = self.queued.take() {
+            // At the start of a flood, the cost of its kind rises while its requests wait.
+            let is_brief = self.request.origin.is_urgent || (COSTLY..BRIEF).contains(&self.expected_cost());
             self.queued = self.governor.with_lanes(|lanes| {
                 if had_turn {
                     lanes.release(&mut queued.seat, cost, spent);
@@ -186,9 +188,11 @@ impl Ticket {
                     lanes.leave(queued.seat);
                     return None;
                 }
-                match had_turn {
-                    true => lanes.queue(&mut queued.seat, waker),
-                    false => self.has_turn = lanes.claim(&mut queued.seat, waker),
+                if had_turn {
+                    lanes.queue(&mut queued.seat, waker);
+                } else {
+                    lanes.expect(&mut queued.seat, is_brief, waker);
+                    self.has_turn = lanes.claim(&mut queued.seat, waker);
                 }
                 Some(queued)
             });

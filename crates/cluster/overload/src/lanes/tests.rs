@@ -8,6 +8,7 @@ fn closed_loop(requests: &[(u64, u32)], turns: usize) -> Vec<Duration> {
     let (mut lanes, mut now) = (Lanes::new(1), Instant::now());
     let enter = |lanes: &mut Lanes, (caller, cost): (u64, u32), now| {
         let mut seat = lanes.join(caller, MS * cost, now);
+        lanes.expect(&mut seat, MS * cost < BRIEF, Waker::noop());
         lanes.queue(&mut seat, Waker::noop());
         seat
     };
@@ -41,7 +42,7 @@ proptest! {
     }
 
     #[test]
-    fn no_sequence_of_events_loses_a_lane(width in 1..4usize, events in prop::collection::vec((0..6u8, 0..8usize), 0..200)) {
+    fn no_sequence_of_events_loses_a_lane(width in 1..4usize, events in prop::collection::vec((0..8u8, 0..8usize), 0..200)) {
         let (mut lanes, mut now) = (Lanes::new(width), Instant::now());
         let mut seats: Vec<Option<Seat>> = (0..8).map(|_| None).collect();
         for (event, at) in events {
@@ -49,6 +50,7 @@ proptest! {
                 (_, None) => seats[at] = Some(lanes.join(at as u64 % 3, MS, now)),
                 (0..=2, Some(seat)) if seat.state == State::Running => lanes.release(seat, MS, 3 * MS),
                 (0..=2, Some(seat)) => drop(lanes.claim(seat, Waker::noop())),
+                (6 | 7, Some(seat)) => lanes.expect(seat, event == 6, Waker::noop()),
                 (3, seat) => lanes.leave(seat.take().unwrap()),
                 _ => {
                     now += GRANT_TIMEOUT;
