@@ -4,7 +4,7 @@ use crate::support::*;
 use catalog::snapshot;
 use types::{
     Str, Tenancy,
-    command::{Command, CommandResponse, EntryChange},
+    command::{Command, CommandResponse},
     entry::*,
     query::{IntentionsAbout, Query, QueryResult},
     record::{Namespace, NodeService, ServiceConnect, ServiceKind},
@@ -13,7 +13,7 @@ use types::{
 fn write(w: &mut World, entry: ConfigEntry, cas: Option<u64>) -> CommandResponse {
     w.apply(Command::ConfigEntrySet { entry: Box::new(entry), cas })
 }
-fn put(w: &mut World, entry: ConfigEntry) {
+pub(crate) fn put(w: &mut World, entry: ConfigEntry) {
     assert_eq!(write(w, entry, None), CommandResponse::Bool(true));
 }
 fn refused(w: &mut World, entry: ConfigEntry) -> String {
@@ -26,7 +26,7 @@ fn refused(w: &mut World, entry: ConfigEntry) -> String {
 fn remove(w: &mut World, kind: EntryKind, name: &str, cas: Option<u64>) -> CommandResponse {
     w.apply(Command::ConfigEntryDelete { tenancy: Tenancy::default(), kind, name: name.into(), cas })
 }
-fn all() -> Query {
+pub(crate) fn all() -> Query {
     Query::ConfigEntries { tenancy: Tenancy::default(), kind: None }
 }
 pub(crate) fn entry(name: &str, body: EntryBody) -> ConfigEntry {
@@ -81,7 +81,7 @@ fn terminating(name: &str, service: &str) -> ConfigEntry {
         EntryBody::TerminatingGateway(Box::new(TerminatingGateway { services, ..Default::default() })),
     )
 }
-fn intentions(name: &str, http: bool, provider: &str) -> ConfigEntry {
+pub(crate) fn intentions(name: &str, http: bool, provider: &str) -> ConfigEntry {
     let permissions = if http { vec![IntentionPermission::default()] } else { Vec::new() };
     let sources = vec![IntentionSource { name: "a".into(), permissions, ..Default::default() }];
     let jwt = (!provider.is_empty()).then(|| IntentionJwt {
@@ -769,41 +769,4 @@ fn request_limits_are_few_and_need_format_3() {
     let before = w.store.request_limits_index();
     remove(&mut w, EntryKind::RequestLimit, "a", None);
     assert!(w.store.request_limits_index() > before);
-}
-
-#[test]
-fn a_set_of_changes_is_applied_whole_or_not_at_all() {
-    let mut w = World::default();
-    for entry in [defaults("a", "http"), defaults("b", "http"), router("a", "b"), defaults("gone", "tcp")] {
-        put(&mut w, entry);
-    }
-    let set = |entry, cas| EntryChange::Set { entry, cas };
-    let grpc = |name, cas| set(defaults(name, "grpc"), cas);
-    let (tenancy, kind) = (Tenancy::default(), EntryKind::ServiceDefaults);
-    let delete = |cas| EntryChange::Delete { tenancy: tenancy.clone(), kind, name: "GONE".into(), cas };
-    let mut elsewhere = defaults("c", "tcp");
-    elsewhere.tenancy = Tenancy::new("", "missing");
-    let before = w.read(&all());
-    for (changes, reason) in [
-        (vec![delete(None), grpc("a", None)], "inconsistent protocols"),
-        (vec![grpc("a", None), grpc("b", Some(0))], "expected ModifyIndex"),
-        (vec![grpc("a", None), grpc("b", None), delete(Some(1))], "expected ModifyIndex"),
-        (vec![grpc("c", None), grpc("C", None)], "twice"),
-        (vec![delete(None), set(elsewhere, None)], "missing"),
-        (vec![delete(None), set(intentions("a", false, "nobody"), None)], "JWT Provider"),
-    ] {
-        let command = Command::EntryChanges(changes);
-        let why = w.store.admit(&command).unwrap_err();
-        assert!(why.contains(reason), "{why}");
-        assert_eq!(w.apply(command), CommandResponse::Refused(why));
-        assert!(w.changes.is_empty() && w.read(&all()) == before);
-    }
-    // Neither order of the two protocols is valid.
-    let command =
-        Command::EntryChanges(vec![grpc("a", None), grpc("b", None), grpc("new", Some(0)), delete(None)]);
-    assert_eq!((w.store.admit(&command), command.format()), (Ok(()), 6));
-    assert_eq!(w.apply(command), CommandResponse::Bool(true));
-    let (QueryResult::ConfigEntries(rows), index) = w.read(&all()) else { panic!("no entries") };
-    let written = rows.iter().filter(|row| row.index.modify == index).map(|row| row.name.as_str());
-    assert_eq!((Vec::from_iter(written), rows.len()), (vec!["a", "b", "new"], 4));
 }

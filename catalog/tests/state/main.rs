@@ -5,6 +5,7 @@ mod changes;
 mod coordinates;
 mod costs;
 mod entries;
+mod entry_changes;
 mod export_resources;
 mod external;
 mod history;

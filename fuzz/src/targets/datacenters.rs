@@ -77,7 +77,7 @@ pub(super) fn wan_packets(input: &[u8]) {
 /// Input: a TLS `ClientHello`. The result must not depend on chunking, and the buffered bytes must be forwarded unchanged.
 pub(super) fn tls_preface(input: &[u8]) {
     let read = |step: usize| {
-        let mut peek = gateway::hello::Peek::new();
+        let mut peek = passthrough::hello::Peek::new();
         for piece in input.chunks(step) {
             match peek.push(piece) {
                 Ok(None) => assert!(input.starts_with(peek.wire()), "the bytes are unchanged"),
@@ -90,12 +90,12 @@ pub(super) fn tls_preface(input: &[u8]) {
     let whole = read(input.len().max(1));
     // Check that chunking does not affect the result. This holds only below the size limit, because above it the result depends on which
     // chunk crosses the limit.
-    if input.len() < gateway::hello::HELLO_BYTES_MAX {
+    if input.len() < passthrough::hello::HELLO_BYTES_MAX {
         for step in [1, 2, 61] {
             assert_eq!(read(step), whole, "in pieces of {step}");
         }
     }
-    if let Some(Ok(gateway::hello::Hello { server_name: Some(name) })) = whole {
-        assert!((1..=gateway::hello::NAME_BYTES_MAX).contains(&name.len()), "{name}");
+    if let Some(Ok(passthrough::hello::Hello { server_name: Some(name) })) = whole {
+        assert!((1..=passthrough::hello::NAME_BYTES_MAX).contains(&name.len()), "{name}");
     }
 }

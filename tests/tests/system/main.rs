@@ -59,6 +59,7 @@ mod rehearsal;
 mod requests;
 mod rs_consul;
 mod sameness;
+mod saved_proxies;
 mod secure;
 mod secured;
 mod service_graph;

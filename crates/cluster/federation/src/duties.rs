@@ -222,7 +222,9 @@ impl Duties {
         if let Some(all) = crate::replicate::joined(&commands) {
             match tenancies.submit(None, &self.settings.token, all).await {
                 // An entry that an older server cannot read must not hold back the others.
-                Err(RequestError::Refused(_)) => {}
+                Err(RequestError::Refused(why)) => {
+                    tracing::debug!(%why, "replicating config entries in several steps");
+                }
                 done => return done.map(drop),
             }
         }

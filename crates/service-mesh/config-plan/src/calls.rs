@@ -2,7 +2,8 @@
 //!
 //! Each upstream or gateway host has a table of routing rules (`table`). The paths and methods that the old and new rules and intentions
 //! match on divide all requests into equivalence classes (`requests`). One request of each class is evaluated against both versions
-//! (`outcomes`). Other match conditions, such as headers, are only compared for equality, so a change to one is never missed.
+//! (`outcomes`) by [`mesh::predict`], which runs the proxy's own matching and rewriting. Conditions that a class leaves open, such as
+//! headers, are compared for equality, so a change to one is never missed.
 
 mod branch;
 mod budget;
@@ -86,12 +87,13 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    fn has_same_intentions(&self, service: &ServiceId) -> bool {
+    fn has_same_access(&self, service: &ServiceId) -> bool {
         !service.with_wildcards().iter().any(|name| self.changed_intentions.contains(name))
+            && self.versions[0].extensions(service) == self.versions[1].extensions(service)
     }
 
     fn is_unchanged(&self, [before, after]: [&[Rule]; 2]) -> bool {
-        before == after && table::services(before).all(|service| self.has_same_intentions(service))
+        before == after && table::services(before).all(|service| self.has_same_access(service))
     }
 
     async fn gateway(&self, gateway: &ServiceId, calls: &mut Vec<Call>) -> Result<(), TooLarge> {

@@ -28,6 +28,11 @@ impl<'a> Endpoints<'a> {
         Self { rows, has_subset: Mutex::default() }
     }
 
+    /// Whether none of a service's instances has a sidecar or is Connect-native.
+    pub(crate) fn is_only_outside(&self, service: &ServiceId) -> bool {
+        self.rows.get(service).into_iter().flatten().all(|row| ServiceId::in_mesh(&row.service).is_none())
+    }
+
     /// Whether any instance matches a subset filter. An empty filter matches all instances.
     pub(crate) fn has(&self, service: &ServiceId, filter: &Str) -> bool {
         let Some(rows) = self.rows.get(service) else { return false };

@@ -21,7 +21,7 @@ pub use calls::TooLarge;
 pub use cluster::{Cluster, Permissions};
 pub use order::Proposal;
 pub use pause::pause;
-pub use problems::problems;
+pub use problems::{extension_problems, has_extensions, problems};
 
 use entries::lint::Finding;
 use report::Plan;

@@ -6,8 +6,16 @@ use crate::{
     pause,
 };
 use entries::lint::{self, Finding, Referent};
-use std::sync::Arc;
-use types::{Str, Tenancy, entry::ConfigEntry};
+use service_config::{View, chain::EntryIndex, is_http, merge::configured_by};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use types::{
+    Str, Tenancy,
+    entry::{ConfigEntry, EntryKind},
+    record::ServiceKind,
+};
 
 /// Returns the sorted problems that the cluster would have with `entries`.
 pub async fn problems(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Finding> {
@@ -37,6 +45,7 @@ pub async fn problems(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Fi
         };
         findings.extend(referent.missing(references, existing));
     }
+    findings.extend(of_extensions(cluster, entries).await);
     let is_absence =
         |one: &&mut Finding| matches!(one.problem, lint::Problem::MissingTarget | lint::Problem::EmptySubset);
     for finding in findings.iter_mut().filter(is_absence).filter(|_| cluster.is_filtered) {
@@ -44,4 +53,46 @@ pub async fn problems(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Fi
     }
     findings.sort();
     findings
+}
+
+/// Whether an entry has `EnvoyExtensions`.
+pub fn has_extensions(entry: &ConfigEntry) -> bool {
+    !mesh::extensions_of(entry).is_empty()
+}
+
+/// Finds the extensions that no proxy can apply, which earlier releases stored, and those that the registered proxies skip.
+async fn of_extensions(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Finding> {
+    let mut proxies = BTreeMap::<_, BTreeSet<_>>::new();
+    for service in
+        cluster.instances.iter().map(|row| &*row.service).filter(|one| one.kind != ServiceKind::Typical)
+    {
+        let id = ServiceId::new(&service.tenancy, configured_by(service).unwrap_or(&service.service));
+        proxies.entry(id).or_default().insert(service.kind.as_str());
+    }
+    let (index, mut findings) = (EntryIndex::new(entries), Vec::new());
+    for entry in entries
+        .iter()
+        .filter(|entry| has_extensions(entry))
+        .filter(|entry| entry.tenancy.partition() == cluster.partition)
+    {
+        pause().await;
+        let kinds = proxies.get(&ServiceId::new(&entry.tenancy, &entry.name)).into_iter().flatten();
+        findings.extend(extension_problems(entry, &index, &Vec::from_iter(kinds.copied())));
+    }
+    findings
+}
+
+/// The problems of the extensions of one of the entries in `index`. `proxies` are the kinds of its service's registered proxies.
+pub fn extension_problems(entry: &ConfigEntry, index: &EntryIndex, proxies: &[&str]) -> Vec<Finding> {
+    let finding = |problem, field, message| Finding { entry: lint::label(entry), field, problem, message };
+    let refusal = mesh::check_extensions(entry)
+        .err()
+        .map(|why| finding(lint::Problem::Invalid, String::new(), why.to_string()));
+    let proxies = if entry.kind() == EntryKind::ServiceDefaults { proxies } else { &[] };
+    let is_http = is_http(View::new(index, &entry.tenancy).upstream_protocol(&entry.name));
+    let skipped = mesh::ineffective_extensions(entry, proxies, is_http).into_iter();
+    refusal
+        .into_iter()
+        .chain(skipped.map(|(i, why)| finding(lint::Problem::NoEffect, format!("EnvoyExtensions[{i}]"), why)))
+        .collect()
 }

@@ -246,7 +246,7 @@ fn a_change_that_may_deny_requests_says_so() {
     let (narrow, wide) = (route("/a/b.*", "api"), route("/a.*", "pay"));
     let needs_header = json!([{ "Action": "deny", "HTTP": { "Header": [{ "Name": "x", "Present": true, "Invert": true }] } }]);
     let removal = json!({ "Remove": ["x"] });
-    let split = json!({ "Splits": [{ "Weight": 100, "RequestHeaders": removal }] });
+    let split = json!({ "Splits": [{ "Weight": 100, "RequestHeaders": { "Set": { "x": "%PROTOCOL%" } } }] });
     let subset = json!({ "DefaultSubset": "v2", "Subsets": { "v2": { "Filter": "Service.Meta.v == 2" } } });
     for (stored, change, effects) in [
         (routes(json!([narrow, wide])), routes(json!([wide, narrow])), "{Rerouted, Conditions}"),
@@ -254,7 +254,7 @@ fn a_change_that_may_deny_requests_says_so() {
         (
             intention("web", "api", needs_header.clone()),
             router(json!({}), json!({ "RequestHeaders": removal })),
-            "{Conditions}",
+            "{Denied}",
         ),
         (intention("web", "api", needs_header), entry("service-splitter", "api", split), "{Conditions}"),
         (routes(json!([])), router(json!({}), json!({ "Service": "gone" })), "{Denied}"),
@@ -336,4 +336,55 @@ fn changes_without_a_valid_order_are_accepted_together() {
     };
     assert_eq!(outcome(&[protocol("api", "grpc"), protocol("two", "grpc")]), [(true, true); 2]);
     assert_eq!(outcome(&[protocol("api", "grpc"), protocol("two", "http2")]), [(false, false); 2]);
+}
+
+#[test]
+fn a_rewrite_with_a_regular_expression_is_followed_for_an_exact_path() {
+    let closed = intention("web", "api", json!([{ "Action": "deny", "HTTP": { "PathPrefix": "/admin" } }]));
+    let to = json!({ "PathRegexRewrite": { "Pattern": "old", "Substitution": "admin" } });
+    let found = calls(&cluster(&[closed]), &[router(json!({ "PathExact": "/old" }), to)]);
+    assert_eq!(found, ["{Denied} web>api /old: api Denied"]);
+}
+
+#[test]
+fn an_external_sni_hides_a_service_from_its_terminating_gateway() {
+    let mut stored =
+        cluster(&[entry("terminating-gateway", "egress", json!({ "Services": [{ "Name": "bank" }] }))]);
+    let service =
+        |name: &str, kind| row(NodeService { service: name.into(), kind, ..NodeService::default() });
+    stored.instances.extend([
+        service("egress", ServiceKind::TerminatingGateway),
+        service("bank", ServiceKind::Typical),
+        sidecar("shop", "", &["bank"]),
+    ]);
+    let found =
+        calls(&stored, &[entry("service-defaults", "bank", json!({ "ExternalSNI": "bank.example" }))]);
+    assert_eq!(found, ["{Denied} shop>bank : bank via egress, which ExternalSNI hides it from Denied"]);
+}
+
+#[test]
+fn an_extension_for_another_kind_of_proxy_is_a_problem() {
+    let problems = |proxy: &str| {
+        let script = json!({ "Name": "builtin/lua", "Arguments": { "ProxyType": proxy, "Listener": "inbound", "Script": "x" } });
+        let plan =
+            write(&cluster(&[]), &[entry("service-defaults", "api", json!({ "EnvoyExtensions": [script] }))]);
+        Vec::from_iter(plan.new_problems.into_iter().map(|one| (one.problem.as_str(), one.field)))
+    };
+    assert_eq!(problems("connect-proxy"), []);
+    assert_eq!(problems("api-gateway"), [("no-effect", "EnvoyExtensions[0]".to_owned())]);
+}
+
+#[test]
+fn an_authorizer_makes_calls_conditional() {
+    let asks = |port: u16| {
+        let arguments =
+            json!({ "Config": { "HttpService": { "Target": { "URI": format!("localhost:{port}") } } } });
+        entry(
+            "service-defaults",
+            "api",
+            json!({ "EnvoyExtensions": [{ "Name": "builtin/ext-authz", "Arguments": arguments }] }),
+        )
+    };
+    assert_eq!(calls(&cluster(&[]), &[asks(1)]), ["{Denied} web>api : api Conditional"]);
+    assert_eq!(calls(&cluster(&[asks(1)]), &[asks(2)]), ["{Conditions} web>api : api Conditional"]);
 }

@@ -1,6 +1,6 @@
 //! Parses address flags: templates, `ip`, `ip:port` and `host:port`.
 
-use crate::table::HostPort;
+use crate::fallback::table::HostPort;
 use config::sockaddr::{IfAddr, expand};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

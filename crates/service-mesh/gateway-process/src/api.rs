@@ -2,7 +2,7 @@
 
 use crate::{
     Failure,
-    catalog::{AgentApi, Reply},
+    fallback::catalog::{AgentApi, Reply},
     keeper,
     plan::Plan,
 };

@@ -5,7 +5,7 @@
 mod address;
 mod admin;
 mod api;
-mod catalog;
+mod fallback;
 mod keeper;
 mod limits;
 mod metrics;
@@ -14,7 +14,6 @@ mod plan;
 mod routes;
 mod run;
 mod source;
-mod table;
 #[cfg(test)]
 mod tests;
 

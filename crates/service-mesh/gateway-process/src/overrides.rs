@@ -1,6 +1,6 @@
 //! Applies the flags and defaults of `connect gateway` to the proxy's configuration. Does no I/O.
 
-use crate::{routes::Routes, table::HostPort};
+use crate::{fallback::table::HostPort, routes::Routes};
 use proxy_plan::{Address, Balancer, Cluster, Discovery, Ejection, Group, Listener, Resource, Str};
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 

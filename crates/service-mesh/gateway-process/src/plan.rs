@@ -2,7 +2,7 @@
 
 use crate::{
     address::{self, InvalidFlag, PORT},
-    table::HostPort,
+    fallback::table::HostPort,
 };
 use config::sockaddr::IfAddr;
 use serde::Deserialize;

@@ -56,7 +56,6 @@ pub fn run(
             overrides,
             tasks: threads.tasks.clone(),
             has_failed: SetOnce::new(),
-            is_replacing: process.has_predecessor().into(),
         };
         Ok(serve(process, &source).await?)
     })?

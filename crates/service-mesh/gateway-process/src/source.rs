@@ -5,7 +5,7 @@
 
 use crate::{
     api::Agent,
-    catalog::{AgentApi as _, CatalogWatcher},
+    fallback::catalog::{AgentApi as _, CatalogWatcher},
     metrics::Metrics,
     overrides::Overrides,
     routes::Kind,
@@ -18,10 +18,7 @@ use runtime::{RngSeed, Tasks};
 use std::{
     collections::BTreeSet,
     convert::Infallible,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use tokio::{
@@ -45,8 +42,6 @@ pub(crate) struct Source {
     pub(crate) tasks: Tasks,
     /// Set once fetching the proxy's configuration from the agent has failed repeatedly.
     pub(crate) has_failed: SetOnce<()>,
-    /// Whether the process of a hot restart still serves, and so the next configuration would replace it.
-    pub(crate) is_replacing: AtomicBool,
 }
 
 /// Why the proxy's configuration could not be fetched from the agent.
@@ -61,7 +56,7 @@ impl Source {
     /// Watches and applies the proxy's configuration. Returns only if the first configuration is unusable.
     pub(crate) async fn follow(&self) -> Result<Infallible, RunError> {
         // Failed catalog queries must not drop the routes that the old process serves.
-        let has_predecessor = self.is_replacing.load(Relaxed);
+        let has_predecessor = self.plans.is_replacing();
         // The catalog fallback only builds routes for the default partition.
         let is_in_partition = self
             .agent
@@ -83,7 +78,11 @@ impl Source {
             tracing::info!("configuration source: the agent's plans");
             while let Some(Fetched { hash, resources, omitted }) = next {
                 self.publish(resources, omitted).await?;
-                next = self.next_plans(hash, timeout).await;
+                next = tokio::select! {
+                    next = self.next_plans(hash, timeout) => next,
+                    // Plans that were withheld are better than none.
+                    () = self.plans.alone(), if self.plans.is_replacing() => self.next_plans(None, timeout).await,
+                };
             }
             has_routes = true;
         }
@@ -113,13 +112,12 @@ impl Source {
     ) -> Result<(), RunError> {
         let routes = self.overrides.apply(&mut resources, &mut omitted);
         let has_services = routes.by_cluster.values().any(|route| route.kind == Kind::LocalService);
-        if !has_services && self.is_replacing.load(Relaxed) && self.hides_services().await {
+        if !has_services && self.plans.is_replacing() && self.hides_services().await {
             tracing::warn!(
                 "not taking over without routes to services: the token lacks service:read or node:read"
             );
             return Ok(());
         }
-        self.is_replacing.store(false, Relaxed);
         self.metrics.set_routes(routes);
         self.plans.replace(&resources, omitted).await
     }

@@ -4,10 +4,10 @@ mod many;
 mod tunnels;
 
 use crate::{
+    fallback::table::{HostPort, RemoteGateway, RoutingInputs, Server, Table},
     metrics::Metrics,
     overrides::Overrides,
     routes::Kind,
-    table::{HostPort, RemoteGateway, RoutingInputs, Server, Table},
 };
 use proxy::{Context, HostNetwork, Limits, Proxy};
 use proxy_plan::{Resource, Update};

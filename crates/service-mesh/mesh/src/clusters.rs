@@ -29,7 +29,7 @@ use service_config::{
     View,
     chain::{Chain, Node, Overrides, Request, Resolver, Target, compile, effective_policy},
 };
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use types::{
     PeerName, Str, Tenancy,
     entry::EntryKind,
@@ -72,6 +72,9 @@ pub(crate) fn chain(
             .map_err(String::from),
     )
 }
+
+/// Half of the default drain time, which leaves the last request its default timeout.
+const TUNNEL_REUSE: Duration = Duration::from_secs(15);
 
 pub(crate) const FAILOVER_PREFIX: &str = "failover-target~";
 
@@ -221,6 +224,10 @@ impl Clusters<'_> {
             return;
         }
         let found = self.endpoints(target, &Preference::new(target.locality.as_ref(), &self.inputs.locality));
+        let is_far = target.datacenter != self.agent.datacenter
+            || target.tenancy.partition() != self.tenancy.partition();
+        let is_tunneled = is_far && matches!(target.mesh_gateway.as_str(), "local" | "remote");
+        let cluster = if is_tunneled { tunneled(out, cluster) } else { cluster };
         add_upstream(out, cluster, found, Resolve::ALL);
     }
 
@@ -245,6 +252,7 @@ impl Clusters<'_> {
     fn add_import(&self, out: &mut Resources, cluster: Cluster, mesh_gateway: &str, import: Option<&Import>) {
         let Some(import) = import else { return out.add_cluster(plan::empty(&cluster.name), Style::Plain) };
         let tls = Some(self.identity.outgoing_to(out, &import.peer, &import.sni, &import.spiffe_ids));
+        let cluster = if mesh_gateway == "local" { tunneled(out, cluster) } else { cluster };
         let endpoints = match mesh_gateway {
             "local" => self.gateways(None, self.tenancy.node_scope(), AddressScope::Lan, &import.endpoints),
             _ => Some(import.endpoints.clone()),
@@ -361,6 +369,15 @@ impl Clusters<'_> {
         through.iter_mut().for_each(|gateway| gateway.healthy &= reachable);
         Some(through)
     }
+}
+
+/// Limits how long the built-in proxy reuses an HTTP connection through a mesh gateway. A gateway that drains cannot ask its callers to
+/// reconnect, because it does not see their requests.
+fn tunneled(out: &Resources, mut cluster: Cluster) -> Cluster {
+    if out.is_planned() {
+        cluster.pool.lifetime.total.get_or_insert(TUNNEL_REUSE);
+    }
+    cluster
 }
 
 /// Whether a proxy's registration lets downstreams dial it by its IP.

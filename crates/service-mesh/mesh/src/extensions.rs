@@ -6,8 +6,10 @@
 mod authorizer;
 mod built_in;
 mod filters;
+mod inspect;
 
 pub(crate) use filters::ExtensionContext;
+pub use inspect::{Effect, Extended, check_extensions, extensions, extensions_of, ineffective_extensions};
 
 use crate::{
     function,
@@ -202,6 +204,14 @@ pub(crate) fn fits(extension: &EnvoyExtension, version: Option<Version>) -> bool
         && version.is_none_or(|v| satisfies(&extension.envoy_version, v))
 }
 
+/// The kind of proxy that an extension is for.
+fn proxy_type(args: &Settings) -> &str {
+    match args.text("ProxyType") {
+        "" => ServiceKind::ConnectProxy.as_str(),
+        given => given,
+    }
+}
+
 fn read(
     extension: &EnvoyExtension,
     version: Option<Version>,
@@ -209,11 +219,7 @@ fn read(
     clusters: &mut Vec<(String, Json)>,
 ) -> Result<Change, String> {
     let (args, required) = (&Settings::new(extension.arguments.as_ref()), extension.required);
-    let wanted = match args.text("ProxyType") {
-        "" => ServiceKind::ConnectProxy.as_str(),
-        args => args,
-    };
-    let is_for_other_proxies = wanted != scope.proxy;
+    let is_for_other_proxies = proxy_type(args) != scope.proxy;
     match extension.name.as_str() {
         _ if is_for_other_proxies => Ok(Change::Nothing),
         // The Lambda extension applies to the service's callers, not its own proxy.

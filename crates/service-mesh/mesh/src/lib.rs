@@ -3,6 +3,7 @@
 //! - [`configure`]: the resources of one proxy. It records its inputs ([`Input`]) and is called again when one arrives or changes, so a
 //!   proxy watches exactly what it depends on. It produces [plans](proxy_plan), which become Envoy's messages or go to the built-in proxy.
 //! - [`Session`] and [`PlanSession`]: the state of one xDS stream, for Envoy and for the built-in proxy.
+//! - [`predict`]: what those plans do with a request, for the tools that explain a mesh.
 //! - [`bootstrap`] and [`redirect`]: Envoy's bootstrap configuration, and the firewall rules of a transparent proxy.
 //!
 //! The crate is pure: `xds` watches the inputs and runs the streams.
@@ -35,6 +36,7 @@ mod plan;
 mod plan_session;
 mod planning;
 mod pool;
+pub mod predict;
 pub mod redirect;
 mod resources;
 mod routes;
@@ -51,6 +53,7 @@ use service_config::settings;
 pub use bootstrap::admin_log;
 pub use built_in::IGNORED_SETTING;
 pub use configure::{Configured, configure};
+pub use extensions::{check_extensions, extensions_of, ineffective_extensions};
 pub use input::{AgentContext, ExposedChecks, Input, InputSource, InputValue, Proxy, ProxyKind, Version};
 pub use kind::Kind;
 pub use plan::precedence::Precedence;

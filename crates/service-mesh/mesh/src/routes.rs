@@ -7,6 +7,7 @@ mod tests;
 
 pub(crate) use callee::Callee;
 pub(crate) use caller::Caller;
+pub use caller::names_service;
 
 use crate::{kind::Kind, plan::routes as plan, resources::Resources};
 use proxy_plan::{Filter, Route, RouteTable, Routes, VirtualHost};

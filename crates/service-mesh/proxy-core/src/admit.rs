@@ -66,14 +66,7 @@ impl Arrival<'_> {
     /// The request is ambiguous, too large or unsupported, or its path requires a redirect.
     pub fn admit(&self, parts: Parts, rng: &mut dyn RngCore) -> Result<Admitted, Reply> {
         let mut head = validate(parts)?;
-        let has_underscore = |name: &HeaderName| name.as_str().contains('_');
-        if self.http.normalize.underscores == Some(Underscores::RejectRequest)
-            && head.headers.keys().any(has_underscore)
-        {
-            return Err(Reply::bad_request("http1.unexpected_underscore"));
-        }
-        normalize_host(&mut head, &self.http.normalize);
-        normalize_path(&mut head, &self.http.normalize)?;
+        normalize(&mut head, &self.http.normalize)?;
         self.remove_untrusted(&mut head.headers);
         self.forward_certificate(&mut head.headers);
         let client = self.forward_address(&mut head.headers);
@@ -341,6 +334,19 @@ fn is_websocket(
         _ if offer == "h2c" || offer.starts_with("tls/") => Ok(false),
         _ => Err(Reply::new(StatusCode::FORBIDDEN, "", "", "upgrade_failed")),
     }
+}
+
+/// Normalizes the host and the path of a request.
+///
+/// # Errors
+/// The settings refuse or redirect the request.
+pub fn normalize(head: &mut Head, settings: &Normalization) -> Result<(), Reply> {
+    let has_underscore = |name: &HeaderName| name.as_str().contains('_');
+    if settings.underscores == Some(Underscores::RejectRequest) && head.headers.keys().any(has_underscore) {
+        return Err(Reply::bad_request("http1.unexpected_underscore"));
+    }
+    normalize_host(head, settings);
+    normalize_path(head, settings)
 }
 
 fn normalize_host(head: &mut Head, settings: &Normalization) {

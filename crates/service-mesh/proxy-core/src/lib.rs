@@ -14,6 +14,7 @@ pub mod format;
 pub mod head;
 pub mod headers;
 pub mod jwt;
+pub mod names;
 mod path;
 mod rate_limit;
 pub mod reply;

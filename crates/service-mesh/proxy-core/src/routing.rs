@@ -77,16 +77,30 @@ impl Router {
 
 /// Whether a request meets all conditions of a route.
 pub fn is_match(wanted: &RouteMatch, head: &Head) -> bool {
+    has_path(wanted, head)
+        && wanted.headers.iter().all(|header| has_header(header, head))
+        && wanted.query.iter().all(|parameter| has_parameter(parameter, head))
+}
+
+/// Whether a request meets a route's condition on a header.
+pub fn has_header(wanted: &NamedMatch, head: &Head) -> bool {
+    holds(wanted, head)
+}
+
+/// Whether a request meets a route's condition on a query parameter.
+pub fn has_parameter(wanted: &NamedMatch, head: &Head) -> bool {
+    holds(wanted, &Parameters(head))
+}
+
+/// Whether a request meets a route's condition on the path.
+pub fn has_path(wanted: &RouteMatch, head: &Head) -> bool {
     let path = head.target.path();
     let equal = |a: &str, b: &str| if wanted.ignore_case { a.eq_ignore_ascii_case(b) } else { a == b };
-    let path_matches = match &wanted.path {
+    match &wanted.path {
         PathMatch::Prefix(prefix) => path.get(..prefix.len()).is_some_and(|start| equal(start, prefix)),
         PathMatch::Exact(exact) => equal(path, exact),
         PathMatch::Regex(pattern) => pattern.is_match(path),
-    };
-    path_matches
-        && wanted.headers.iter().all(|header| holds(header, head))
-        && wanted.query.iter().all(|parameter| holds(parameter, &Parameters(head)))
+    }
 }
 
 /// The first value of each query parameter.

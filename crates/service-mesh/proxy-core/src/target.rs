@@ -89,7 +89,7 @@ impl FromStr for Target {
 
 /// Parses a request target in any form, dropping the fragment and escaping non-ASCII bytes. The returned URI holds the authority, if
 /// any.
-pub(crate) fn read(raw: &[u8]) -> Option<(Uri, Target)> {
+pub fn read(raw: &[u8]) -> Option<(Uri, Target)> {
     let text = percent_encode(raw, &AsciiSet::EMPTY).to_string();
     let (start, rest) = text.split_at(text.find(['?', '#']).unwrap_or(text.len()));
     let uri: Uri = utf8_percent_encode(start, PATH_ESCAPES).to_string().parse().ok()?;

@@ -20,7 +20,7 @@ plans! {
         Dns {
             /// The endpoint groups whose host names the proxy resolves.
             groups: Vec<Group>,
-            /// Whether all of a name's addresses become endpoints, instead of only the first address.
+            /// Whether all of a name's addresses share the traffic. Otherwise one gets it, and the built-in proxy falls back on the others.
             all: bool,
             /// Whether Envoy marks the cluster ready before its names resolve. The built-in proxy always does.
             background: bool,

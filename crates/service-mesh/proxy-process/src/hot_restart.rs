@@ -89,16 +89,28 @@ impl HotRestart {
     /// Begins a hot restart: receives the listening sockets of the process at the Unix socket `path`, if there is one.
     pub(crate) async fn start(path: &Path, name: String, inherited: &Inherited) -> io::Result<Self> {
         platform::Feature::HotRestart.require()?;
+        let alone = |name| Ok(Self { name, listener: bind(path)?, predecessor: None, successor: None });
+        let is_gone =
+            |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused);
         let mut predecessor = match UnixStream::connect(path).await {
-            Ok(stream) => stream,
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
-                return Ok(Self { name, listener: bind(path)?, predecessor: None, successor: None });
-            }
-            Err(error) => return Err(error),
+            Err(error) if is_gone(&error) => return alone(name),
+            connected => connected?,
         };
         let received = timeout(TIMEOUT, request(&mut predecessor, &name)).await;
-        let mut sockets = received
-            .map_err(|_elapsed| io::Error::other("no answer; another restart may be in progress"))??;
+        let mut sockets = match received
+            .map_err(|_elapsed| io::Error::other("no answer; another restart may be in progress"))?
+        {
+            Ok(sockets) => sockets,
+            Err(error) => {
+                // The previous process may have died meanwhile. Its sockets close one after the other.
+                sleep(PAUSE).await;
+                return if UnixStream::connect(path).await.is_err_and(|error| is_gone(&error)) {
+                    alone(name)
+                } else {
+                    Err(error)
+                };
+            }
+        };
         let listener = unix::listener(sockets.pop().ok_or(ErrorKind::InvalidData)?)?;
         for socket in sockets {
             let address = socket.local_addr()?;
@@ -192,6 +204,16 @@ async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<Vec<Soc
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_process_whose_predecessor_dies_during_the_transfer_starts_alone() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("hot.sock");
+        let (listener, inherited) = (bind(&path).unwrap(), Inherited::default());
+        let dies = async move { drop(listener.accept().await) };
+        let (started, ()) = tokio::join!(HotRestart::start(&path, "web".to_owned(), &inherited), dies);
+        assert!(!started.unwrap().is_shared());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_process_that_never_becomes_ready_gives_up_and_leaves_the_sockets_shared() {

@@ -13,6 +13,7 @@ mod options;
 mod plans;
 mod process;
 mod run;
+mod saved;
 mod source;
 mod store;
 mod workers;

@@ -36,6 +36,8 @@ pub struct Options {
     pub drain_time: Duration,
     /// The Unix socket through which a new process takes over the listeners.
     pub hot_restart_socket: Option<PathBuf>,
+    /// Where the configuration is saved for a restart without the servers.
+    pub state_directory: Option<PathBuf>,
     /// How failures at startup are handled.
     pub startup: Startup,
     /// The log's settings.
@@ -109,6 +111,7 @@ impl Options {
             concurrency: NonZeroUsize::MIN,
             drain_time: Duration::from_secs(30),
             hot_restart_socket: None,
+            state_directory: None,
             startup: Startup::Retry,
             log: LogConfig::default(),
             warnings: Vec::new(),
@@ -139,6 +142,20 @@ impl Options {
     pub(crate) fn name(&self, id: &str) -> String {
         let namespace = self.tags.fixed.get("consul.source.namespace");
         format!("{}/{id}", namespace.map_or("default", String::as_str))
+    }
+
+    /// Sets the state directory of a sidecar: `PRAETOR_PROXY_STATE_DIR`, which may be `off`, or else the one that systemd or the XDG base
+    /// directories give.
+    pub fn save_configuration(&mut self) {
+        let variable = |name| (self.environment)(name).filter(|value| !value.is_empty());
+        let below = |name, path| variable(name).map(|directory| PathBuf::from(directory).join(path));
+        self.state_directory = match variable("PRAETOR_PROXY_STATE_DIR") {
+            Some(given) => (given != "off").then(|| given.into()),
+            None => (variable("STATE_DIRECTORY").and_then(|list| list.split(':').next().map(PathBuf::from)))
+                .or_else(|| below("XDG_STATE_HOME", "praetor"))
+                .or_else(|| below("HOME", ".local/state/praetor"))
+                .filter(|directory| directory.is_absolute()),
+        };
     }
 
     /// Uses one worker for each core.

@@ -12,6 +12,7 @@ use std::{
     collections::BTreeSet,
     hash::{BuildHasher as _, RandomState},
 };
+use tokio::sync::Notify;
 
 const PROBLEMS_MAX: usize = 20;
 
@@ -22,6 +23,10 @@ pub struct Plans {
     state: Mutex<State>,
     /// Triggered once the initial configuration is applied.
     first: Shutdown,
+    /// Notified after each change but one of endpoints alone.
+    pub(crate) changed: Notify,
+    /// Triggered once no previous process serves in this one's place.
+    pub(crate) alone: Shutdown,
     /// The hasher that derives a version for each resource that arrives without one.
     versions: RandomState,
 }
@@ -38,6 +43,10 @@ pub(crate) struct State {
     pub(crate) clusters_rejected: u64,
     /// Whether the initial configuration has been applied.
     pub(crate) started: bool,
+    /// Whether the configuration is one that an earlier process saved.
+    pub(crate) is_stale: bool,
+    /// Whether the configuration has changed since it was saved.
+    is_unsaved: bool,
     /// Latches once all listeners have been bound. As in Envoy, a later bind failure does not make the proxy unready.
     ready: bool,
 }
@@ -55,6 +64,8 @@ impl Plans {
             startup,
             state: Mutex::new(State { store, ..State::default() }),
             first: Shutdown::new(),
+            changed: Notify::new(),
+            alone: Shutdown::new(),
             versions: RandomState::new(),
         }
     }
@@ -83,8 +94,15 @@ impl Plans {
         is_registered: bool,
     ) -> Result<(), RunError> {
         let update = self.decode(changed, removed);
+        let is_empty = update.removed.is_empty() && update.changed.is_empty();
+        let is_minor = update.removed.is_empty()
+            && update.changed.iter().all(|one| matches!(one, Resource::Endpoints(_)));
         let mut failed = self.proxy.apply(update).await;
         let mut state = self.state();
+        (state.is_stale, state.is_unsaved) = (false, state.is_unsaved || !is_empty);
+        if !is_minor {
+            self.changed.notify_one();
+        }
         failed.retain(|error| state.store.listeners().any(|name| name == error.listener));
         state.listeners_rejected += failed.len() as u64;
         let is_first = !std::mem::replace(&mut state.started, true);
@@ -123,6 +141,36 @@ impl Plans {
         let all: Vec<_> = encoded.iter().map(|(key, version, json)| Encoded { key, version, json }).collect();
         let removed = self.state().store.missing_from(&all);
         self.apply(&all, &removed, true).await
+    }
+
+    /// Removes all resources from the agent, so that the proxy refuses all traffic.
+    pub(crate) async fn withdraw(&self) {
+        let _only_at_startup = self.replace(&[], BTreeSet::new()).await;
+    }
+
+    /// The resources from the agent, if they have changed since the last call.
+    pub(crate) fn take_unsaved(&self) -> Option<Vec<Resource>> {
+        let mut state = self.state();
+        if state.is_stale || !std::mem::take(&mut state.is_unsaved) {
+            return None;
+        }
+        Some(
+            self.proxy
+                .plans()
+                .into_iter()
+                .filter(|one| state.store.accepted.contains_key(one.key().as_str()))
+                .collect(),
+        )
+    }
+
+    /// Whether a previous process still serves, which the next configuration would replace.
+    pub fn is_replacing(&self) -> bool {
+        !self.alone.is_triggered()
+    }
+
+    /// Waits until it does not.
+    pub async fn alone(&self) {
+        self.alone.wait().await;
     }
 
     /// Sets the gauge `control_plane.connected_state`.

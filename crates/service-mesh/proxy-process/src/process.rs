@@ -87,6 +87,9 @@ impl Process {
             observer: options.observer.clone(),
         });
         let plans = Plans::new(proxy, options.startup, std::mem::take(&mut options.resources)).await;
+        if !restart.as_ref().is_some_and(HotRestart::is_shared) {
+            plans.alone.trigger();
+        }
         let admin = Arc::new(Admin::new(plans, threads.logs.clone(), &options));
         let sockets = Sockets { restart, inherited, admin_listeners, admin, tasks: threads.tasks.clone() };
         Ok(Self {
@@ -100,11 +103,6 @@ impl Process {
     /// Returns the handle for applying configuration updates to the proxy.
     pub fn plans(&self) -> Arc<Plans> {
         self.sockets.admin.plans.clone()
-    }
-
-    /// Whether this is a hot restart, in which the parent process serves traffic until this process is ready.
-    pub fn has_predecessor(&self) -> bool {
-        self.sockets.restart.as_ref().is_some_and(HotRestart::is_shared)
     }
 
     /// Binds a listener's address before the initial plans arrive. Until then, connections wait in the backlog.
@@ -199,6 +197,7 @@ impl Sockets {
         if !restart.take_over(plans.ready_to_replace(|| self.inherited.is_claimed())).await {
             return Err(RunError::Takeover(plans.obstacle()));
         }
+        plans.alone.trigger();
         let close_unused = async {
             plans.ready().await;
             self.inherited.close_unused();

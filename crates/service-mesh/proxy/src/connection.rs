@@ -10,7 +10,7 @@ use crate::{
     stream::{Io, Socket, Stream},
     tls,
 };
-use gateway::hello::Peek;
+use passthrough::hello::Peek;
 use proxy_core::{
     connection::{Connection, looks_like_http},
     format::{Facts, LogLine, Record},
@@ -180,7 +180,7 @@ async fn inspect(
                     (tls, facts.looks_like_tls, facts.server_name) =
                         (false, true, hello.server_name.map(sni::resolve).map(Str::from));
                 }
-                Err(gateway::hello::HelloError::NotTls) => tls = false,
+                Err(passthrough::hello::HelloError::NotTls) => tls = false,
                 // Fail the connection: with an unparsable SNI, it must not match any filter chain.
                 Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
             }

@@ -4,7 +4,7 @@
 //! an idle connection holds none. A stalled direction keeps its batch's unsent bytes, and stops reading until they are written.
 
 use crate::tls::RECORD_BYTES;
-use gateway::Count;
+use passthrough::Count;
 use rustls::{Connection, SupportedCipherSuite};
 use std::{
     cell::RefCell,

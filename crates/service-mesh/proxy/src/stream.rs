@@ -2,7 +2,7 @@
 
 use crate::{relay::Endpoint, upstream::Slot};
 use bytes::{Buf as _, Bytes, BytesMut};
-use gateway::follows_orderly_close;
+use passthrough::follows_orderly_close;
 use platform::socket::{
     liveness::{MonitoredStream, SendQueue},
     unix::UnixStream,

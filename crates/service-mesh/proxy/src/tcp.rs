@@ -12,16 +12,16 @@ use crate::{
     stats::TcpStats,
     stream::{Io, Stream, Transport},
     traffic::{End, Traffic, after},
-    upstream::{Call, Failure},
+    upstream::{Call, Failure, SLOW_CONNECT, Tunneled},
     when_woken::when_woken,
 };
-use gateway::{Count, hello::fatal_alert};
+use passthrough::{Count, hello::fatal_alert};
 use proxy_core::{
     format::{Facts, Record},
     reply::Reply,
 };
 use proxy_plan::{Handler, Tcp};
-use std::{fmt::Display, future::pending, io, pin::pin, time::Duration};
+use std::{convert::Infallible, fmt::Display, future::pending, io, pin::pin, time::Duration};
 use tokio::{io::AsyncWriteExt as _, sync::watch};
 
 pub(crate) async fn serve(
@@ -39,8 +39,8 @@ pub(crate) async fn serve(
         Record { start_ms: shared.common.context.clock.unix_ms(), ..Record::default() },
     );
     stats.connections.increment();
-    let upstream = match Box::pin(connect(client, plan, &stats, &mut record)).await {
-        Ok(upstream) => upstream,
+    let (upstream, tunneled) = match Box::pin(connect(client, plan, &stats, &mut record)).await {
+        Ok((upstream, tunneled)) => (upstream, tunneled.filter(|_| passes_tls(client, &chain))),
         Err(why) => {
             record.duration = Some(shared.common.now() - start);
             client.log(&chain, &record);
@@ -110,6 +110,7 @@ pub(crate) async fn serve(
             Err(_) => record.details = "connection_reset",
         },
         () = when_woken(exit) => record.details = "idle_at_exit",
+        never = watch_handshake(shared, tunneled, &traffic) => match never {},
         () = after(total) => {
             stats.expirations.increment();
             record.flag("DT");
@@ -121,6 +122,22 @@ pub(crate) async fn serve(
         record.duration = Some(shared.common.now() - start);
         client.log(&chain, &record);
     }
+}
+
+/// Whether a mesh or terminating gateway passes a connection's TLS through.
+fn passes_tls(Client { facts, .. }: &Client, chain: &Chain) -> bool {
+    chain.listener.plan.direction.is_none() && facts.looks_like_tls && facts.session.is_none()
+}
+
+/// Has an endpoint probed that is slow to answer a ClientHello. The client cannot choose another one behind this proxy.
+async fn watch_handshake(shared: &Shared, tunneled: Option<Tunneled>, traffic: &Traffic) -> Infallible {
+    if let Some(endpoint) = tunneled {
+        Box::pin(tokio::time::sleep(SLOW_CONNECT)).await;
+        if traffic.sent.get() == 0 {
+            endpoint.probe(&shared.common);
+        }
+    }
+    pending().await
 }
 
 fn log_tunnel(Client { facts, .. }: &Client, record: &Record, event: &str) {
@@ -145,10 +162,8 @@ async fn refuse(client: &Client, chain: &Chain, stream: Stream, why: Refusal) {
         (Refusal::UnknownName, Some(name)) => log(&format_args!("there is no route for its SNI, {name:?}")),
         _ => {}
     }
-    let sends_alert =
-        chain.listener.plan.direction.is_none() && facts.looks_like_tls && facts.session.is_none();
     let alert = fatal_alert(why.alert());
-    stream.close(if sends_alert { &alert } else { &[] }).await;
+    stream.close(if passes_tls(client, chain) { &alert } else { &[] }).await;
 }
 
 async fn authorize(client: &Client, plan: &Tcp, record: &Record) -> Result<(), Reply> {
@@ -166,7 +181,7 @@ async fn connect(
     plan: &Tcp,
     stats: &TcpStats,
     record: &mut Record,
-) -> Result<Stream, Refusal> {
+) -> Result<(Stream, Option<Tunneled>), Refusal> {
     if let Err(denial) = authorize(client, plan, record).await {
         record.flag(denial.flag);
         record.details = denial.details;
@@ -192,7 +207,7 @@ async fn connect(
     match connected {
         Ok(stream) => {
             record.local = stream.socket().local_address();
-            Ok(stream)
+            Ok((stream, call.into_tunneled()))
         }
         Err(failure) => {
             if call.cluster.failures.admits(shared.common.now()) {
@@ -246,8 +261,9 @@ pub(crate) async fn forward(
             to_client(n);
             slot.count(n, 0);
         };
-        let carried =
-            Box::pin(gateway::carry(from, to, &sent, &received, &shared.common.pipes, || traffic.stalled()));
+        let carried = Box::pin(passthrough::carry(from, to, &sent, &received, &shared.common.pipes, || {
+            traffic.stalled()
+        }));
         let end = traffic.supervise(carried, idle).await?;
         if end == End::Idle && traffic.is_delivered() {
             near.reset_on_close(false);

@@ -167,3 +167,16 @@ pub(crate) fn client(plan: &ClientTls, secrets: &Secrets) -> Result<ClientConfig
     config.resumption = Resumption::in_memory_sessions(CLIENT_SESSIONS);
     Ok(config)
 }
+
+/// A ClientHello without an SNI.
+pub(crate) fn client_hello() -> Result<Vec<u8>, rustls::Error> {
+    let config = ClientConfig::builder_with_provider(Arc::new(params::provider(&Default::default())))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    let mut hello = Vec::new();
+    let mut connection =
+        rustls::ClientConnection::new(Arc::new(config), std::net::Ipv4Addr::UNSPECIFIED.into())?;
+    connection.write_tls(&mut hello).map_err(|error| rustls::Error::General(error.to_string()))?;
+    Ok(hello)
+}

@@ -12,6 +12,7 @@ mod probe;
 mod slot;
 
 pub use cluster::HostStatus;
+pub(crate) use probe::{SLOW_CONNECT, Tunneled};
 pub(crate) use {
     call::{Call, UpstreamResponse, fetch},
     cluster::Cluster,

@@ -79,6 +79,22 @@ pub struct Chain {
     pub targets: BTreeMap<Str, Target>,
 }
 
+impl Chain {
+    /// The resolvers that requests for the node `key` go to, each with the split that leads to it, if the node is a splitter.
+    pub fn branches(&self, key: &str) -> Vec<(Option<&CompiledSplit>, &Resolver)> {
+        let resolver = |key: &str| match self.nodes.get(key)? {
+            Node::Resolver(resolver) => Some(resolver),
+            Node::Router(_) | Node::Splitter { .. } => None,
+        };
+        match self.nodes.get(key) {
+            Some(Node::Splitter { splits, .. }) => {
+                splits.iter().filter_map(|split| Some((Some(split), resolver(&split.next)?))).collect()
+            }
+            _ => Vec::from_iter(resolver(key).map(|resolver| (None, resolver))),
+        }
+    }
+}
+
 /// A node of a chain.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Node {

@@ -9,6 +9,7 @@
 
 mod proxy_snapshot;
 mod refresh;
+mod revocation;
 mod server;
 mod service;
 mod status;

@@ -1,6 +1,7 @@
 //! The configuration of one proxy, rebuilt whenever one of its inputs changes.
 
 use crate::{
+    revocation,
     server::Shared,
     status::Refused,
     watches::{Subscriber, Subscription},
@@ -134,6 +135,10 @@ impl ProxySnapshot {
     /// Rebuilds the configuration after a short batching delay. Call it after [`Self::changed`].
     pub(crate) async fn follow(&mut self) -> Result<bool, RequestError> {
         tokio::time::sleep(BATCH_DELAY).await;
+        // A stream of revocations must not extend the time for which a configuration is held back.
+        if self.subscriber.has_revocation.swap(false, SeqCst) && self.held_until.is_none() {
+            tokio::time::sleep(revocation::DELAY).await;
+        }
         if self.subscriber.has_new_entries.swap(false, SeqCst) {
             let end = *self.held_until.get_or_insert_with(|| Instant::now() + REFRESH_TIMEOUT);
             Box::pin(self.inputs.refresh(end)).await;

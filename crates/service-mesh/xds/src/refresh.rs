@@ -9,7 +9,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::SeqCst},
 };
 use tokio::sync::Notify;
-use types::query::Query;
+use types::{peering::PeeringQuery, query::Query};
 
 /// Whether an input is derived from the config entries of this datacenter.
 pub(crate) fn has_entries(input: &Input) -> bool {
@@ -22,6 +22,7 @@ pub(crate) fn has_entries(input: &Input) -> bool {
             | Query::Intentions { .. }
             | Query::GatewayServices { .. }
             | Query::Merged(_)
+            | Query::Peering(PeeringQuery::Exports { .. })
     )
 }
 

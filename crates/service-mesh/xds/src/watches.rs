@@ -3,6 +3,7 @@
 use crate::{
     Agent,
     refresh::{Refresh, has_entries},
+    revocation::is_revocation,
     watch_tasks::WatchTasks,
 };
 use mesh::{Input, InputValue};
@@ -67,11 +68,18 @@ pub(crate) struct Subscriber {
     pub(crate) changed: Notify,
     /// Set before the proxy can see a change of an input that has config entries.
     pub(crate) has_new_entries: AtomicBool,
+    /// Set with it if the change only takes access away.
+    pub(crate) has_revocation: AtomicBool,
 }
 
 impl Subscriber {
     pub(crate) fn new(proxy: Str) -> Arc<Self> {
-        Arc::new(Self { proxy, changed: Notify::new(), has_new_entries: AtomicBool::new(false) })
+        Arc::new(Self {
+            proxy,
+            changed: Notify::new(),
+            has_new_entries: false.into(),
+            has_revocation: false.into(),
+        })
     }
 }
 
@@ -418,7 +426,7 @@ fn ordered(mut result: QueryResult) -> QueryResult {
 fn publish(entry: &Weak<Entry>, answer: InputValue) {
     let Some(entry) = entry.upgrade() else { return };
     let previous = entry.answer.lock().clone();
-    let (mut is_changed, mut same) = (true, HashSet::new());
+    let (mut is_changed, mut revokes, mut same) = (true, false, HashSet::new());
     if let (Some(InputValue::Read(old)), InputValue::Read(new)) = (&previous, &answer) {
         if let (QueryResult::NodeServices(Some((_, old))), QueryResult::NodeServices(Some((_, new)))) =
             (&**old, &**new)
@@ -429,10 +437,12 @@ fn publish(entry: &Weak<Entry>, answer: InputValue) {
             same.extend(unchanged.map(|service| &service.id.0));
         } else {
             is_changed = old != new;
+            revokes = is_changed && is_revocation(&entry.input, old, new);
         }
     }
     if is_changed && previous.is_some() && entry.refresh.is_some() {
         for subscriber in entry.waiting.lock().iter().filter_map(Weak::upgrade) {
+            subscriber.has_revocation.fetch_or(revokes, SeqCst);
             subscriber.has_new_entries.fetch_or(!same.contains(&subscriber.proxy), SeqCst);
         }
     }

@@ -63,6 +63,11 @@ pub fn is_executable(file: &Metadata) -> bool {
     file.is_file() && file.mode() & 0o111 != 0
 }
 
+/// Whether this user owns the file, and no other has any access to it.
+pub fn is_private(file: &Metadata) -> bool {
+    file.uid() == rustix::process::geteuid().as_raw() && file.mode() & 0o077 == 0
+}
+
 /// Whether the file is a Unix socket.
 pub fn is_socket(file: &Metadata) -> bool {
     file.file_type().is_socket()

@@ -168,6 +168,11 @@ pub fn is_executable(file: &Metadata) -> bool {
     file.is_file()
 }
 
+/// Always `false`, because the metadata does not include the ACL.
+pub fn is_private(_file: &Metadata) -> bool {
+    false
+}
+
 /// Always returns `false`, because Unix sockets are not supported on Windows.
 pub fn is_socket(_file: &Metadata) -> bool {
     false

@@ -22,7 +22,6 @@ const NAMES: &[(&str, &str)] = &[
     ("raft", "agent.server.raft"),
     ("catalog", "agent.server.fsm"),
     ("leader", "agent.leader"),
-    ("gateway", "agent.gateway"),
     ("gateway_process", "agent.gateway"),
     ("proxy", "agent.proxy"),
     ("proxy_process", "agent.proxy"),

@@ -126,7 +126,8 @@ impl Service {
         write: &Write,
     ) -> Result<(u64, CommandResponse), RequestError> {
         // The leader admits writes at its own pace. This server is slower while it decodes them, and its reads wait for its backlog.
-        let is_large = current::request_bytes() > 0 && !server.consensus.is_stalled() && !server.consensus.is_stopped();
+        let is_large =
+            current::request_bytes() > 0 && !server.consensus.is_stalled() && !server.consensus.is_stopped();
         let admitted = match cost::class_of(&write.command) {
             Some(class @ overload::Write::Other) if is_large => current::admit_write(class).await?,
             _ => None,

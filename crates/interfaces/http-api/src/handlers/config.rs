@@ -92,6 +92,7 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
 async fn set(ctx: &Ctx<'_>, mut entry: ConfigEntry, cas: Option<u64>) -> Result<bool, HttpError> {
     // Validate locally, so that a client agent rejects an invalid entry without an RPC.
     entries::prepare(&mut entry)?;
+    mesh::check_extensions(&entry)?;
     for warning in entries::warnings(&entry) {
         tracing::warn!(kind = entry.kind().as_str(), name = %entry.name, "a configuration entry has a value without effect: {warning}");
     }

@@ -84,7 +84,7 @@ pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
             cluster::add_catalog(ctx, &mut cluster).await?;
         }
         let token = Token(ctx.caller.clone());
-        in_turns(request::prepare(&mut proposals, &cluster.entries)).await??;
+        in_turns(request::prepare(&mut proposals, &request::Stored::new(&cluster.entries))).await??;
         let plan = match is_whole {
             true => in_turns(config_plan::plan(&cluster, &proposals, &token))
                 .await?

@@ -341,12 +341,38 @@ async fn read_mesh(ctx: &Ctx<'_>, focus: Option<&str>, with_graph: bool) -> Resu
     for query in for_routing {
         routing.extend(read(query).await?);
     }
+    routing.extend(linked_entries(ctx, &routing, &non_blocking).await?);
     let mesh = Mesh::new(&tenancy, &rows, intentions, &exposed, intentions::allowed_by_default(ctx), focus);
     let datacenter = ctx.datacenter().unwrap_or_else(|| ctx.config.datacenter.clone());
     let graph =
         Graph { mesh: &mesh, rows: &rows, entries: &routing, tenancy: &tenancy, datacenter: &datacenter };
     let (routes, graph) = graph.build(with_graph);
     Ok(MeshRead { connections: Connections::new(mesh, routes, meta.filtered_by_acls), graph, meta, options })
+}
+
+/// Reads the entries of other namespaces and partitions that the discovery chains of `routing` need, as a proxy does.
+async fn linked_entries(
+    ctx: &Ctx<'_>,
+    routing: &[Arc<ConfigEntry>],
+    options: &QueryOptions,
+) -> Result<Vec<Arc<ConfigEntry>>, HttpError> {
+    let (tenancy, mut linked) = (ctx.tenancy(), BTreeMap::new());
+    let leaves = |entry: &&Arc<ConfigEntry>| {
+        !graph::ROUTE_KINDS.contains(&entry.kind())
+            && entry
+                .service_links()
+                .iter()
+                .any(|link| tenancy.named(link.partition, link.namespace) != tenancy)
+    };
+    for entry in routing.iter().filter(leaves) {
+        let query = Query::Chain { tenancy: tenancy.clone(), service: ServiceName::from(entry.name.clone()) };
+        let QueryResult::Chain(parts) = ask(ctx, query, options).await?.result else {
+            return Err(unexpected());
+        };
+        let others = parts.entries.iter().filter(|entry| entry.tenancy != tenancy);
+        linked.extend(others.map(|entry| ((entry.tenancy.clone(), entry.key()), entry.clone())));
+    }
+    Ok(linked.into_values().collect())
 }
 
 /// Builds the queries for the config entries that determine a namespace's routing.

@@ -2,11 +2,9 @@
 
 use super::{intentions::Verdict, table};
 use crate::report::{Access, Effect, Outcome};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
-use types::{Str, entry::HeaderModifiers};
+use mesh::predict::Share;
+use std::collections::{BTreeMap, BTreeSet};
+use types::Str;
 
 /// An [`Outcome`] together with the inputs that determine it.
 #[derive(PartialEq)]
@@ -15,9 +13,9 @@ pub(super) struct Branch<'a> {
     pub(super) condition: String,
     pub(super) share: i64,
     pub(super) verdict: Verdict<'a>,
-    /// The inputs that could affect a conditional or unknown access decision: the routing rule's access requirements, its rewrites, and the
-    /// split's header modifiers. `None` if the decision is definite.
-    pub(super) context: Option<(&'a Str, &'a Str, &'a [Arc<HeaderModifiers>])>,
+    /// The inputs that could affect a conditional or unknown access decision: the routing rule's access requirements, its rewrites, the
+    /// split's header modifiers, and the receiver's extensions. `None` if the decision is definite.
+    pub(super) context: Option<([&'a Str; 2], &'a [Share], Str)>,
 }
 
 impl Branch<'_> {
@@ -61,7 +59,7 @@ pub(super) fn effects(before: &[Branch<'_>], after: &[Branch<'_>]) -> BTreeSet<E
     }
     let old: BTreeMap<_, _> = before.iter().map(|one| ((one.name, &one.condition), one)).collect();
     for (old, new) in after.iter().filter_map(|new| Some((old.get(&(new.name, &new.condition))?, new))) {
-        let has_other_conditions = (&old.verdict, old.context) != (&new.verdict, new.context);
+        let has_other_conditions = (&old.verdict, &old.context) != (&new.verdict, &new.context);
         effects.extend(
             direction(&old.verdict.access, &new.verdict.access)
                 .or(has_other_conditions.then_some(Effect::Conditions)),

@@ -15,7 +15,10 @@ use service_config::{
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use types::{
     Str, Tenancy,
-    entry::{ApiGatewayListener, ConfigEntry, EntryBody, EntryKind, HttpMatch, HttpRule, ServiceRef},
+    entry::{
+        self, ApiGatewayListener, ConfigEntry, EntryBody, EntryKind, HttpMatch, HttpRule, RouteMatch,
+        ServiceRef,
+    },
 };
 
 #[derive(Default)]
@@ -102,24 +105,24 @@ impl Route<'_> {
 
     fn http_rules(&self, rule: &HttpRule) -> Vec<(Precedence, Rule)> {
         let shares = rule.services.iter().zip(api_gateway::splitter(rule).splits);
-        let ends = shares
+        let ends: Vec<_> = shares
             .flat_map(|(service, split)| {
                 table::with_split_headers(&split, self.ends(&service.name, service.port, split.weight.0))
             })
             .collect();
-        let template = Rule {
-            guard: self.guard(rule),
-            ..Rule::of_destination(&api_gateway::destination(rule, ""), ends)
-        };
+        let (guard, destination) = (self.guard(rule), Some(api_gateway::destination(rule, "")));
         let priority = if self.listener.route_priorities { rule.priority } else { 0 };
         let everything = HttpMatch::default();
-        (rule.matches.iter().chain(rule.matches.is_empty().then_some(&everything)))
-            .map(|one| {
-                (
-                    Precedence::of_entry(priority, one),
-                    Rule { http: api_gateway::matches(one), ..template.clone() },
-                )
-            })
+        let of_match = |one: &HttpMatch| {
+            let matches = Some(RouteMatch { http: Some(api_gateway::matches(one)), ..RouteMatch::default() });
+            let route = entry::Route { matches, destination: destination.clone(), ..entry::Route::default() };
+            let rule = Rule { guard: guard.clone(), ..Rule::of_route(&route, ends.clone())? };
+            Some((Precedence::of_entry(priority, one), rule))
+        };
+        rule.matches
+            .iter()
+            .chain(rule.matches.is_empty().then_some(&everything))
+            .filter_map(of_match)
             .collect()
     }
 

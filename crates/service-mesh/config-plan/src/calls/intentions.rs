@@ -1,22 +1,22 @@
 //! Evaluates intentions for a class of requests.
 
-use super::requests::{Paths, has_method};
 use crate::{
     cluster::{Cluster, Permissions, ServiceId},
     report::Access,
 };
 use entries::intentions::Intention;
+use mesh::{
+    access::Condition,
+    predict::{self, Callee, Request},
+};
 use service_config::{View, chain::EntryIndex, sameness::expand_sources};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 use types::{
     Str,
-    entry::{
-        ConfigEntry, EntryBody, EntryKind, IntentionConditions, IntentionHttp, IntentionJwt,
-        IntentionPermission, IntentionSource,
-    },
+    entry::{ConfigEntry, EntryBody, EntryKind, IntentionPermission, IntentionSource},
     names::ANY,
 };
 
@@ -24,7 +24,19 @@ use types::{
 struct Destination<'a> {
     entry: &'a ConfigEntry,
     /// The intention sources in the local cluster, with sameness groups expanded.
-    sources: BTreeMap<ServiceId, IntentionSource>,
+    sources: BTreeMap<ServiceId, Source>,
+}
+
+struct Source {
+    given: IntentionSource,
+    /// Its access plans for a TCP and an HTTP service.
+    plans: [OnceLock<Box<predict::Permissions>>; 2],
+}
+
+impl PartialEq for Source {
+    fn eq(&self, other: &Self) -> bool {
+        self.given == other.given
+    }
 }
 
 pub(super) struct Intentions<'a> {
@@ -34,7 +46,7 @@ pub(super) struct Intentions<'a> {
 }
 
 enum Lookup<'a> {
-    Found(Intention<'a>),
+    Found(&'a ConfigEntry, &'a Source),
     Default,
     /// The result may depend on an entry that the requester cannot read.
     Hidden,
@@ -44,9 +56,9 @@ enum Lookup<'a> {
 #[derive(Clone, PartialEq)]
 pub(super) struct Verdict<'a> {
     pub(super) access: Access,
-    jwt: Option<&'a IntentionJwt>,
+    jwt: Option<&'a Condition>,
     /// The L7 permissions that may match the request, and whether the request is allowed if none of them matches.
-    open: (Vec<&'a IntentionPermission>, bool),
+    open: (Vec<(&'a [Condition], bool)>, bool),
 }
 
 impl From<Access> for Verdict<'_> {
@@ -61,15 +73,6 @@ impl From<bool> for Verdict<'_> {
     }
 }
 
-/// A request class as the destination receives it, after rewrites.
-#[derive(Clone, Copy)]
-pub(super) struct Received<'a> {
-    pub(super) is_http: bool,
-    pub(super) method: &'a str,
-    /// The request paths as the destination receives them. `None` after a rewrite whose result cannot be predicted.
-    pub(super) paths: Option<&'a Paths>,
-}
-
 impl<'a> Intentions<'a> {
     pub(super) fn new(
         cluster: &'a Cluster,
@@ -82,7 +85,12 @@ impl<'a> Intentions<'a> {
             let EntryBody::ServiceIntentions(body) = &entry.body else { continue };
             let sources = (expand_sources(&View::new(index, &entry.tenancy), &body.sources).into_iter())
                 .filter(|source| source.peer.is_empty())
-                .map(|source| (ServiceId::new(&source.owner(&entry.tenancy), &source.name), source))
+                .map(|given| {
+                    (
+                        ServiceId::new(&given.owner(&entry.tenancy), &given.name),
+                        Source { given, plans: Default::default() },
+                    )
+                })
                 .collect();
             destinations.insert(ServiceId::new(&entry.tenancy, &entry.name), Destination { entry, sources });
         }
@@ -107,7 +115,7 @@ impl<'a> Intentions<'a> {
             match self.destinations.get(&name) {
                 Some(found) => {
                     if let Some(source) = sources.iter().find_map(|source| found.sources.get(source)) {
-                        return Lookup::Found(Intention { entry: found.entry, source });
+                        return Lookup::Found(found.entry, source);
                     }
                 }
                 None if self.is_hidden(EntryKind::ServiceIntentions, &name) => return Lookup::Hidden,
@@ -146,7 +154,7 @@ impl<'a> Intentions<'a> {
     /// default allow, and only within the same namespace.
     pub(super) fn is_upstream(&self, source: &ServiceId, destination: &ServiceId) -> bool {
         match self.find(source, destination) {
-            Lookup::Found(intention) => intention.source.action != "deny",
+            Lookup::Found(_, found) => found.given.action != "deny",
             Lookup::Default => self.cluster.default_allow && source.tenancy == destination.tenancy,
             Lookup::Hidden => true,
         }
@@ -154,89 +162,37 @@ impl<'a> Intentions<'a> {
 
     /// The L7 permissions of the intention that applies from `source` to `destination`.
     pub(super) fn permissions(&self, source: &ServiceId, destination: &ServiceId) -> &[IntentionPermission] {
-        if let Lookup::Found(intention) = self.find(source, destination) {
-            &intention.source.permissions
+        if let Lookup::Found(_, found) = self.find(source, destination) {
+            &found.given.permissions
         } else {
             &[]
         }
     }
 
+    /// Decides a request as the destination's proxy sees it.
     pub(super) fn decide(
         &self,
         source: &ServiceId,
         destination: &ServiceId,
-        request: Received<'_>,
+        is_http: bool,
+        request: &Request,
     ) -> Verdict<'_> {
-        let intention = match self.find(source, destination) {
-            Lookup::Found(intention) => intention,
-            Lookup::Default => return self.cluster.default_allow.into(),
+        let default_allow = self.cluster.default_allow;
+        let (entry, found) = match self.find(source, destination) {
+            Lookup::Found(entry, found) => (entry, found),
+            Lookup::Default => return default_allow.into(),
             Lookup::Hidden => return Access::Unknown.into(),
         };
-        if !intention.depends_on_request() || (intention.needs_http() && !request.is_http) {
-            return intention.allows_connection().into();
+        let (intention, callee) =
+            (Intention { entry, source: &found.given }, Callee { is_http, port: None, default_allow });
+        let plan = found.plans[usize::from(is_http)]
+            .get_or_init(|| predict::Permissions::plan(&intention, callee).into());
+        let predict::Verdict { token: jwt, open, allows, .. } = plan.verdict(request);
+        let mut open = Vec::from_iter(open.into_iter().map(|(one, _)| (&one.when[..], one.allow)));
+        while open.pop_if(|(_, allow)| *allow == allows).is_some() {}
+        if open.is_empty() && (!allows || jwt.is_none()) {
+            return allows.into();
         }
-        let allows = |permission: &IntentionPermission| permission.action == "allow";
-        let mut otherwise = self.cluster.default_allow || intention.source.permissions.is_empty();
-        let mut open = Vec::new();
-        for permission in &intention.source.permissions {
-            let matches = request.matches(permission);
-            if matches == Some(false) {
-                continue;
-            }
-            if matches.is_none() || permission.jwt.is_some() {
-                open.push(permission);
-            }
-            // Decide whether a request that lacks the required JWT moves on to later permissions. It does for a deny permission under
-            // default allow. An allow permission denies such a request instead.
-            let can_escape = permission.jwt.is_some() && !allows(permission) && self.cluster.default_allow;
-            if matches == Some(true) && !can_escape {
-                otherwise = allows(permission) && permission.jwt.is_none();
-                break;
-            }
-        }
-        while open.pop_if(|last| allows(last) == otherwise && (last.jwt.is_none() || !otherwise)).is_some() {}
-        if open.is_empty() && (!otherwise || intention.jwt().is_none()) {
-            return otherwise.into();
-        }
-        Verdict { access: Access::Conditional, jwt: intention.jwt(), open: (open, otherwise) }
+        Verdict { access: Access::Conditional, jwt, open: (open, allows) }
     }
-}
-
-/// Matches intention permissions against a request. A method returns `None` if the request's path and method do not decide the match.
-impl Received<'_> {
-    fn matches(self, permission: &IntentionPermission) -> Option<bool> {
-        let exclusions = permission.not.iter().map(|not| {
-            let has_token = not.jwt.is_none().then_some(true);
-            all([self.meets(not.http.as_ref(), &not.conditions), has_token]).map(|is_excluded| !is_excluded)
-        });
-        all(exclusions.chain([self.meets(permission.http.as_ref(), &permission.conditions)]))
-    }
-
-    fn meets(self, http: Option<&IntentionHttp>, conditions: &IntentionConditions) -> Option<bool> {
-        let IntentionConditions { ips, remote_ips, ports, hosts, mutual_tls, .. } = conditions;
-        let is_plain = ips.is_empty() && remote_ips.is_empty() && ports.is_empty() && hosts.is_empty();
-        let of_request = http.into_iter().flat_map(|http| {
-            let wanted = Paths::of(&http.path_exact, &http.path_prefix);
-            let path = if wanted == Paths::all() {
-                Some(true)
-            } else {
-                self.paths.map(|paths| wanted.contains(paths))
-            };
-            let is_plain = http.header.is_empty() && http.path_regex.is_empty();
-            [path, Some(has_method(&http.methods, self.method)), is_plain.then_some(true)]
-        });
-        all(of_request.chain([Some(*mutual_tls != Some(false)), is_plain.then_some(true)]))
-    }
-}
-
-fn all(terms: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
-    let mut result = Some(true);
-    for term in terms {
-        match term {
-            Some(false) => return term,
-            None => result = None,
-            Some(true) => {}
-        }
-    }
-    result
 }

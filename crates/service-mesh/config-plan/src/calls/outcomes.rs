@@ -3,8 +3,8 @@
 use super::{
     branch::{Branch, effects},
     budget::{Budget, LOOKUP_STEPS, TooLarge},
-    intentions::{Received, Verdict},
-    requests::{self, Paths, has_method},
+    intentions::Verdict,
+    requests::{self, Paths},
     table::{self, End, Receiver, Rule},
     version::Version,
 };
@@ -13,6 +13,7 @@ use crate::{
     pause,
     report::{Access, Call, Effect},
 };
+use mesh::predict::{Fact, Refused, Request, names_service};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Str, entry::RouteCaller};
 
@@ -55,9 +56,13 @@ pub(super) async fn compare(
             let both = || before.iter().chain(&after);
             let is_denied = |branch: &Branch<'_>| branch.verdict.access == Access::Denied;
             let mut may_fail = false;
-            if !(before.is_empty() || after.is_empty() || both().any(is_denied)) {
-                for side in mixed {
-                    may_fail |= side.evaluate(source, &class, method, budget)?.iter().any(is_denied);
+            if !(before.iter().all(is_denied) || after.iter().all(is_denied)) {
+                for (side, [own, other]) in mixed.iter().zip([[&before, &after], [&after, &before]]) {
+                    let between = side.evaluate(source, &class, method, budget)?;
+                    let is_stricter = |(new, old): (&Branch<'_>, &Branch<'_>)| {
+                        new != old && new.verdict.access <= Access::Conditional && !is_denied(old)
+                    };
+                    may_fail |= between != *other && between.iter().zip(own).any(is_stricter);
                 }
             }
             if (before == after && !may_fail) || both().all(is_denied) {
@@ -119,14 +124,16 @@ impl<'a> Side<'a> {
             services.flat_map(move |service| self.version.intentions.permissions(source, service));
         let matches =
             permissions.flat_map(|one| one.http.iter().chain(one.not.iter().flat_map(|not| &not.http)));
-        let of_permissions = matches.map(move |http| {
+        let of_permissions = matches.flat_map(move |http| {
             let received = Paths::of(&http.path_exact, &http.path_prefix);
-            let sent = if rule.prefix_rewrite.is_empty() {
-                Some(received)
-            } else {
-                received.rewritten(&rule.prefix_rewrite, &own.text)
+            let sent = match rule.prefix_rewrite.as_str() {
+                "" => [Some(received), None],
+                // The destination may merge the rewrite's last slash with one that follows the prefix.
+                new => [own.text.to_string(), format!("{}/", own.text)].map(|old| {
+                    received.rewritten(new, &old).filter(|sent| !sent.text.contains("//") || old == own.text)
+                }),
             };
-            (sent, &http.methods[..])
+            sent.map(|sent| (sent, &http.methods[..]))
         });
         of_permissions.chain([of_rule])
     }
@@ -141,9 +148,12 @@ impl<'a> Side<'a> {
     ) -> Result<Vec<Branch<'a>>, TooLarge> {
         budget.spend(self.rules.len())?;
         let mut branches = Vec::new();
-        for rule in self.rules.iter().filter(|rule| has_method(&rule.http.methods, method)) {
-            let Some(conditions) = conditions(rule, source, paths) else { continue };
-            let received = received_paths(rule, paths);
+        let mesh = self.version.view(&source.tenancy).mesh();
+        let Some(request) = paths.request(method).and_then(|sent| sent.normalized(mesh).ok()) else {
+            return Ok(branches);
+        };
+        for rule in self.rules {
+            let Some(conditions) = conditions(rule, source, &request) else { continue };
             let mut shares = BTreeMap::new();
             for end in rule.ends.iter() {
                 let permissions = end
@@ -153,12 +163,16 @@ impl<'a> Side<'a> {
                 shares.entry((end.failover, end.name.as_str())).or_insert((end, 0)).1 += end.share;
             }
             for ((failover, name), (end, share)) in shares {
-                let mut verdict = self.verdict(source, end, method, received.as_ref());
-                if verdict.access == Access::Allowed && !rule.guard.is_empty() {
+                let mut verdict = self
+                    .verdict(source, rule, end, &request)
+                    .unwrap_or_else(|_refused| Access::Denied.into());
+                let extensions =
+                    end.service().map(|service| self.version.extensions(service)).unwrap_or_default();
+                if verdict.access == Access::Allowed && !(rule.guard.is_empty() && extensions.is_empty()) {
                     verdict = Access::Conditional.into();
                 }
                 let is_open = matches!(verdict.access, Access::Conditional | Access::Unknown);
-                let context = is_open.then_some((&rule.guard, &rule.edits, &end.headers[..]));
+                let context = is_open.then_some(([&rule.guard, &rule.edits], &end.splits[..], extensions));
                 let condition = if failover == 0 {
                     conditions.clone()
                 } else {
@@ -173,36 +187,40 @@ impl<'a> Side<'a> {
         Ok(branches)
     }
 
-    fn verdict(self, source: &ServiceId, end: &End, method: &str, paths: Option<&Paths>) -> Verdict<'a> {
+    fn verdict(
+        self,
+        source: &ServiceId,
+        rule: &Rule,
+        end: &End,
+        sent: &Request,
+    ) -> Result<Verdict<'a>, Refused> {
         let intentions = &self.version.intentions;
-        match &end.receiver {
+        let forwarded = sent.forwarded(&rule.route, &end.splits)?;
+        Ok(match &end.receiver {
             Receiver::Other(access) => (*access).into(),
             Receiver::Service { id, is_http, exported_to } => {
                 match intentions.without_export(source, id, exported_to) {
                     Some(access) => access.into(),
-                    None => intentions.decide(source, id, Received { is_http: *is_http, method, paths }),
+                    None => intentions.decide(
+                        source,
+                        id,
+                        *is_http,
+                        &forwarded.normalized(self.version.view(&id.tenancy).mesh())?,
+                    ),
                 }
             }
-        }
+        })
     }
 }
 
-/// Describes a rule's unevaluated conditions, such as ` if header x-canary`. `None` if the rule cannot match `source` and `paths`.
-fn conditions(rule: &Rule, source: &ServiceId, paths: &Paths) -> Option<String> {
+/// Describes the conditions of a rule that a request leaves open, such as ` if header x-canary`. `None` if the rule cannot match.
+fn conditions(rule: &Rule, source: &ServiceId, request: &Request) -> Option<String> {
     let (http, mut open) = (&rule.http, Vec::new());
-    let wanted = Paths::of(&http.path_exact, &http.path_prefix);
-    if !wanted.contains(paths) {
-        if !(http.case_insensitive && wanted.overlaps_ignoring_case(paths)) {
-            return None;
-        }
-        open.push(format!("path {wanted} in any case"));
+    let unknown = Some(request.matches(&rule.route)).filter(|found| !found.is(false))?.depends_on;
+    if unknown.contains(&Fact::Path) && http.path_regex.is_empty() && http.case_insensitive {
+        open.push(format!("path {} in any case", Paths::of(&http.path_exact, &http.path_prefix)));
     }
-    let is_source = |caller: &&RouteCaller| {
-        let is = |wanted: &str, own: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(own);
-        rule.partition == source.tenancy.partition()
-            && is(&caller.namespace, source.tenancy.namespace())
-            && is(&caller.name, &source.name)
-    };
+    let is_source = |caller: &&RouteCaller| names_service(caller, &rule.owner, &source.tenancy, &source.name);
     let instances: Vec<_> = rule.callers.iter().filter(is_source).map(describe_instances).collect();
     match instances.is_empty() {
         true if !rule.callers.is_empty() => return None,
@@ -219,10 +237,10 @@ fn conditions(rule: &Rule, source: &ServiceId, paths: &Paths) -> Option<String> 
             .map(|(how, value)| format!(" {how} {value:?}"))
             .unwrap_or_default()
     };
-    if !http.path_regex.is_empty() {
+    if unknown.contains(&Fact::Path) && !http.path_regex.is_empty() {
         open.push(format!("path matches {:?}", http.path_regex));
     }
-    for h in &http.header {
+    for h in http.header.iter().filter(|_| !unknown.is_empty()) {
         let test = test(&[
             ("is", &h.exact),
             ("starts with", &h.prefix),
@@ -240,14 +258,4 @@ fn conditions(rule: &Rule, source: &ServiceId, paths: &Paths) -> Option<String> 
 fn describe_instances(caller: &RouteCaller) -> String {
     let subset = (!caller.subset.is_empty()).then(|| format!("subset {}", caller.subset));
     Vec::from_iter(caller.meta.iter().map(|(key, value)| format!("{key}={value}")).chain(subset)).join(", ")
-}
-
-/// Applies the routing rule's path rewrite to the `sent` paths; `None` if the result cannot be predicted.
-fn received_paths(rule: &Rule, sent: &Paths) -> Option<Paths> {
-    match rule.prefix_rewrite.as_str() {
-        _ if rule.has_regex_rewrite => None,
-        "" => Some(sent.clone()),
-        _ if !rule.http.path_regex.is_empty() => None,
-        new => sent.rewritten(&Paths::of(&rule.http.path_exact, &rule.http.path_prefix).text, new),
-    }
 }

@@ -1,6 +1,7 @@
 //! Equivalence classes of requests, by the paths and methods that routes and permissions match on.
 
 use crate::report::Requests;
+use mesh::predict::Request;
 use std::fmt;
 use types::Str;
 
@@ -23,14 +24,17 @@ impl Paths {
         Self { text: Str::new_static("/"), is_exact: false }
     }
 
-    pub(super) fn contains(&self, other: &Self) -> bool {
+    fn contains(&self, other: &Self) -> bool {
         if self.is_exact { self == other } else { other.text.starts_with(self.text.as_str()) }
     }
 
-    pub(super) fn overlaps_ignoring_case(&self, other: &Self) -> bool {
-        let [a, b] =
-            [self, other].map(|paths| Self { text: paths.text.to_ascii_lowercase().into(), ..*paths });
-        a.contains(&b) || b.contains(&a)
+    /// The request that stands for these paths with `method`, which is empty for the methods that no rule names. `None` if no client can
+    /// send one.
+    pub(super) fn request(&self, method: &str) -> Option<Request> {
+        let method = if method.is_empty() { "UNNAMED" } else { method };
+        let request =
+            if self.is_exact { Request::new(method, &self.text) } else { Request::below(method, &self.text) };
+        request.ok().filter(|_| !self.text.contains(['?', '#']))
     }
 
     /// Replaces the prefix `old` with `new`. Returns `None` if the path does not start with `old`.
@@ -43,11 +47,6 @@ impl fmt::Display for Paths {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.text, if self.is_exact { "" } else { "*" })
     }
-}
-
-/// Whether `methods` matches `method`. An empty `method` represents all methods that no rule names.
-pub(super) fn has_method(methods: &[Str], method: &str) -> bool {
-    methods.is_empty() || methods.iter().any(|one| one == method)
 }
 
 /// Merges the sets of requests, by path and method, that have equal results. `rows` must be sorted, and each must hold one result per item

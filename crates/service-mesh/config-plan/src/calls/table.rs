@@ -2,6 +2,7 @@
 
 use super::version::Version;
 use crate::{cluster::ServiceId, report::Access};
+use mesh::predict::{self, Route, Share};
 use service_config::{
     View,
     chain::{self, Chain, Node, Overrides, Request, Target},
@@ -9,8 +10,8 @@ use service_config::{
 };
 use std::sync::Arc;
 use types::{
-    Str,
-    entry::{HeaderModifiers, RouteCaller, RouteDestination, RouteHttpMatch, Split},
+    Str, Tenancy,
+    entry::{self, RouteCaller, RouteHttpMatch, Split},
 };
 
 /// 100%, in hundredths of a percent.
@@ -21,12 +22,15 @@ pub(super) type Table = Vec<Rule>;
 
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Rule {
+    /// The route as proxies get it.
+    pub(super) route: Arc<Route>,
+    /// Its conditions as they were written, for classes of requests and for descriptions.
     pub(super) http: RouteHttpMatch,
     /// The callers to which the rule applies. Empty means all callers.
     pub(super) callers: Vec<RouteCaller>,
-    pub(super) partition: Str,
+    /// The tenancy of the router.
+    pub(super) owner: Tenancy,
     pub(super) prefix_rewrite: Str,
-    pub(super) has_regex_rewrite: bool,
     /// The rule's path and header rewrites, as an opaque string for comparison.
     pub(super) edits: Str,
     /// A gateway's access requirements, as an opaque string for comparison.
@@ -41,8 +45,8 @@ pub(super) struct End {
     pub(super) share: i64,
     /// The position among the failover targets, or 0 for the primary target.
     pub(super) failover: usize,
-    /// The header modifiers of the splits that lead to this target.
-    pub(super) headers: Vec<Arc<HeaderModifiers>>,
+    /// The splits that lead to this target, if they modify headers.
+    pub(super) splits: Vec<Share>,
     pub(super) receiver: Receiver,
 }
 
@@ -56,10 +60,10 @@ pub(super) enum Receiver {
 
 impl End {
     pub(super) fn new(name: impl Into<Str>, receiver: Receiver) -> Self {
-        Self { name: name.into(), share: WHOLE, failover: 0, headers: Vec::new(), receiver }
+        Self { name: name.into(), share: WHOLE, failover: 0, splits: Vec::new(), receiver }
     }
 
-    pub(super) fn status(status: u32) -> Self {
+    pub(super) fn status(status: u16) -> Self {
         Self::new(
             format!("status {status}"),
             Receiver::Other(if status < 400 { Access::Allowed } else { Access::Denied }),
@@ -77,10 +81,13 @@ impl Rule {
         Self { ends: ends.into(), ..Self::default() }
     }
 
-    /// Builds a catch-all rule with the rewrites or direct response of a route destination.
-    pub(super) fn of_destination(to: &RouteDestination, ends: Vec<End>) -> Self {
-        let ends = match (&to.policy.direct_response, &to.policy.redirect) {
-            (Some(response), _) => vec![End::status(response.status)],
+    /// Builds the rule for a route that forwards to `ends`, unless it answers itself. `None` if proxies do not get the route.
+    pub(super) fn of_route(given: &entry::Route, ends: Vec<End>) -> Option<Self> {
+        let route = Arc::new(predict::route(given)?);
+        let (matches, to) =
+            (given.matches.clone().unwrap_or_default(), &given.destination.clone().unwrap_or_default());
+        let ends = match (predict::status(&route), &to.policy.redirect) {
+            (Some(status), _) => vec![End::status(status)],
             (None, Some(url)) => {
                 let slashes = if url.scheme.is_empty() { "" } else { "://" };
                 let port = if url.port == 0 { String::new() } else { format!(":{}", url.port) };
@@ -95,12 +102,14 @@ impl Rule {
         let edits =
             (&to.prefix_rewrite, &to.policy.path_regex_rewrite, &to.policy.host_rewrite, &to.request_headers);
         let has_edits = edits != (&Str::default(), &None, &Str::default(), &None);
-        Self {
+        Some(Self {
+            route,
+            http: matches.http.unwrap_or_default(),
+            callers: matches.callers,
             edits: if has_edits { format!("{edits:?}").into() } else { Str::default() },
             prefix_rewrite: to.prefix_rewrite.clone(),
-            has_regex_rewrite: to.policy.path_regex_rewrite.is_some(),
             ..Self::to(ends)
-        }
+        })
     }
 }
 
@@ -153,50 +162,36 @@ pub(super) fn of_view(
         }
     };
     let Some(Node::Router(routes)) = chain.nodes.get(&chain.start) else {
-        return vec![Rule::to(ends(version, &chain, &chain.start, WHOLE))];
+        return vec![Rule::to(ends(version, &chain, &chain.start))];
     };
     let rule = |routed: &chain::Routed| {
-        let matches = routed.route.matches.clone().unwrap_or_default();
-        let to = routed.route.destination.clone().unwrap_or_default();
-        Rule {
-            http: matches.http.unwrap_or_default(),
-            callers: matches.callers,
-            partition: service.tenancy.partition().into(),
-            ..Rule::of_destination(&to, ends(version, &chain, &routed.next, WHOLE))
-        }
+        let rule = Rule::of_route(&routed.route, ends(version, &chain, &routed.next))?;
+        Some(Rule { owner: service.tenancy.clone(), ..rule })
     };
-    routes.iter().map(rule).collect()
+    routes.iter().filter_map(rule).collect()
 }
 
-/// Collects the final targets below `node`. Recursion is at most three levels deep: route splits, service splitter, resolver.
-fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End> {
-    match chain.nodes.get(node) {
-        Some(Node::Splitter { splits, .. }) => (splits.iter().filter(|split| split.weight.0 > 0))
-            .flat_map(|split| {
-                with_split_headers(
-                    &split.split,
-                    ends(version, chain, &split.next, (share * split.weight.0 / WHOLE).max(1)),
-                )
-            })
-            .collect(),
-        Some(Node::Resolver(resolver)) => {
-            let targets = [&resolver.target]
-                .into_iter()
-                .chain(&resolver.failover)
-                .filter_map(|id| chain.targets.get(id));
-            targets
-                .enumerate()
-                .map(|(failover, target)| End { share, failover, ..end(version, target) })
-                .collect()
-        }
-        Some(Node::Router(_)) | None => Vec::new(),
+/// Collects the final targets of a splitter or resolver.
+fn ends(version: &Version<'_>, chain: &Chain, node: &str) -> Vec<End> {
+    let mut out = Vec::new();
+    for (split, resolver) in chain.branches(node) {
+        let share = split.map_or(WHOLE, |split| split.weight.0);
+        let targets = [&resolver.target].into_iter().chain(&resolver.failover).filter(|_| share > 0);
+        let targets = targets.filter_map(|id| chain.targets.get(id)).enumerate();
+        let ends =
+            targets.map(|(failover, target)| End { share, failover, ..end(version, target) }).collect();
+        out.extend(match split {
+            Some(split) => with_split_headers(&split.split, ends),
+            None => ends,
+        });
     }
+    out
 }
 
 pub(super) fn with_split_headers(split: &Split, mut ends: Vec<End>) -> Vec<End> {
-    let headers = split.request_headers.clone().map(Arc::new);
+    let share = split.request_headers.is_some().then(|| predict::share(split));
     for end in &mut ends {
-        end.headers.extend(headers.clone());
+        end.splits.extend(share.clone());
     }
     ends
 }
@@ -219,6 +214,16 @@ fn end(version: &Version<'_>, target: &Target) -> End {
     let destination = defaults.and_then(|defaults| defaults.destination.as_ref());
     words.extend(destination.map(|to| format!("[{} port {}]", to.addresses.join(", "), to.port)));
 
+    // A terminating gateway selects the service by the SNI, and knows only the mesh's own.
+    if target.external
+        && version.endpoints.is_only_outside(&service)
+        && !version.gateways_to(&service).is_empty()
+    {
+        return End::new(
+            format!("{}, which ExternalSNI hides it from", words.join(" ")),
+            Receiver::Other(Access::Denied),
+        );
+    }
     let is_lambda =
         defaults.iter().flat_map(|d| &d.envoy_extensions).any(|one| one.name == "builtin/aws/lambda");
     let has_endpoint = match destination {

@@ -66,6 +66,26 @@ pub(crate) fn of_service(
     Access { default, rules }
 }
 
+/// Plans what one intention decides for its source.
+pub(crate) fn of_intention(
+    chain: Chain<'_>,
+    default: bool,
+    issuers: &Issuers,
+    intention: &Intention<'_>,
+) -> Decision {
+    Planner { chain, tenancy: &intention.entry.tenancy, default, issuers }.decision(intention)
+}
+
+/// Plans one permission of an intention, which can take several in the plan.
+pub(crate) fn of_permission(
+    chain: Chain<'_>,
+    default: bool,
+    issuers: &Issuers,
+    permission: &IntentionPermission,
+) -> Vec<Permission> {
+    Planner { chain, tenancy: &Tenancy::default(), default, issuers }.permission(permission)
+}
+
 /// Builds the access rules for the `Access` list of an API gateway's listener or route rule, and for that route rule's JWT requirement.
 ///
 /// A request that lacks a permission's JWT falls through to the next permission, whereas an intention would deny it.

@@ -248,6 +248,55 @@ fn cors(cors: &entry::Cors) -> Cors {
     }
 }
 
+/// Plans one route. `forward` is called unless the route answers requests itself.
+fn route(
+    matches: Option<&RouteHttpMatch>,
+    to: Option<&RouteDestination>,
+    forward: impl FnOnce() -> Option<Forward>,
+    bad_headers: &mut Vec<String>,
+) -> Option<Route> {
+    let action = match to.map(|to| (&to.policy.redirect, &to.policy.direct_response)) {
+        Some((Some(to), _)) => Action::Redirect(Box::new(redirect(to))),
+        Some((_, Some(response))) => Action::Respond(status(response.status), response.body.clone()),
+        _ => Action::Forward(Box::new(forward()?)),
+    };
+    let mut out = Route { matches: matches.map(route_match).unwrap_or_default(), action, ..Route::default() };
+    let Some(to) = to else { return Some(out) };
+    let (changes, host) =
+        headers::plan(to.request_headers.as_ref(), to.response_headers.as_ref(), bad_headers);
+    out.headers = changes;
+    headers::rewrite_host(&mut out, host.as_ref());
+    out.cors = to.policy.cors.as_ref().map(|policy| Box::new(cors(policy)));
+    match callee_fault(to) {
+        None => out.fault = to.policy.fault.as_ref().map(|given| Box::new(fault(given))),
+        Some(fault) => {
+            let header =
+                AddedHeader { name: FAULT_HEADER.into(), value: fault.label().into(), replace: true };
+            out.headers.request.add.push(header);
+        }
+    }
+    Some(out)
+}
+
+/// Plans a route without its clusters. `None` if proxies do not get the route.
+pub(crate) fn without_clusters(given: &entry::Route) -> Option<Route> {
+    check_route(given).ok()?;
+    let (matches, to) = (given.matches.as_ref().and_then(|m| m.http.as_ref()), given.destination.as_ref());
+    route(
+        matches,
+        to,
+        || Some(forward(Destination::default(), to, None, None, &mut Vec::new())),
+        &mut Vec::new(),
+    )
+}
+
+/// Plans a split without its cluster and weight.
+pub(crate) fn split(split: &entry::Split, bad_headers: &mut Vec<String>) -> Share {
+    let (headers, host) =
+        headers::plan(split.request_headers.as_ref(), split.response_headers.as_ref(), bad_headers);
+    Share { headers, host, ..Share::default() }
+}
+
 struct Planner<'a> {
     chain: &'a Chain,
     defaults: Option<&'a RouteDefaults>,
@@ -274,30 +323,12 @@ impl<'a> Planner<'a> {
         next: &Str,
         mirrors: &[Str],
     ) -> Option<Route> {
-        let action = match to.map(|to| (&to.policy.redirect, &to.policy.direct_response)) {
-            Some((Some(to), _)) => Action::Redirect(Box::new(redirect(to))),
-            Some((_, Some(response))) => Action::Respond(status(response.status), response.body.clone()),
-            _ => Action::Forward(Box::new(self.forward(to, next, mirrors)?)),
-        };
-        let mut out =
-            Route { matches: matches.map(route_match).unwrap_or_default(), action, ..Route::default() };
-        let Some(to) = to else { return Some(out) };
-        let (changes, host) =
-            headers::plan(to.request_headers.as_ref(), to.response_headers.as_ref(), &mut self.bad_headers);
-        out.headers = changes;
-        headers::rewrite_host(&mut out, host.as_ref());
-        out.cors = to.policy.cors.as_ref().map(|policy| Box::new(cors(policy)));
-        match callee_fault(to) {
-            None => out.fault = to.policy.fault.as_ref().map(|given| Box::new(fault(given))),
-            Some(fault) => {
-                let header =
-                    AddedHeader { name: FAULT_HEADER.into(), value: fault.label().into(), replace: true };
-                out.headers.request.add.push(header);
-                if !self.stays_in_service(next) {
-                    let why = "a fault at the callee misses the requests that a splitter or redirect sends to another service";
-                    self.left_out.push(why.to_owned());
-                }
-            }
+        let mut bad_headers = Vec::new();
+        let out = route(matches, to, || self.forward(to, next, mirrors), &mut bad_headers)?;
+        self.bad_headers.extend(bad_headers);
+        if to.and_then(callee_fault).is_some() && !self.stays_in_service(next) {
+            let why = "a fault at the callee misses the requests that a splitter or redirect sends to another service";
+            self.left_out.push(why.to_owned());
         }
         Some(out)
     }
@@ -328,15 +359,12 @@ impl<'a> Planner<'a> {
     fn forward(&mut self, route: Option<&RouteDestination>, next: &Str, mirrors: &[Str]) -> Option<Forward> {
         let (to, balancer) = match self.chain.nodes.get(next)? {
             Node::Resolver(resolver) => (Destination::Cluster(self.cluster(next)?), &resolver.load_balancer),
-            Node::Splitter { splits, load_balancer } => {
-                let shares = splits.iter().filter_map(|share| {
-                    let (cluster, split) = (self.cluster(&share.next)?, &share.split);
-                    let (headers, host) = headers::plan(
-                        split.request_headers.as_ref(),
-                        split.response_headers.as_ref(),
-                        &mut self.bad_headers,
-                    );
-                    Some(Share { cluster, weight: clamped(share.weight.0), headers, host })
+            Node::Splitter { load_balancer, .. } => {
+                let chain = self.chain;
+                let shares = chain.branches(next).into_iter().filter_map(|(share, resolver)| {
+                    let (cluster, weight) =
+                        (clusters::name(chain, &resolver.target).into(), clamped(share?.weight.0));
+                    Some(Share { cluster, weight, ..split(&share?.split, &mut self.bad_headers) })
                 });
                 (Destination::Weighted(shares.collect()), load_balancer)
             }

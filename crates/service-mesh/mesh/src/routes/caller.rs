@@ -19,6 +19,14 @@ pub(crate) struct Caller<'a> {
     pub(crate) proxy: &'a Proxy,
 }
 
+/// Whether `wanted`, an item of a route's `Callers`, names a service, whatever it asks of the instance. `owner` is the router's tenancy.
+pub fn names_service(wanted: &RouteCaller, owner: &Tenancy, tenancy: &Tenancy, service: &str) -> bool {
+    let fits = |wanted: &str, own: &str| wanted.is_empty() || fold(wanted) == fold(own);
+    tenancy.partition() == owner.partition()
+        && fits(&wanted.namespace, tenancy.namespace())
+        && fits(&wanted.name, service)
+}
+
 impl Caller<'_> {
     /// Whether this proxy matches `wanted`, an item of a route's `Callers`. `owner` is the service-router's tenancy.
     pub(super) fn is(&self, wanted: &RouteCaller, owner: &Tenancy) -> bool {
@@ -29,10 +37,7 @@ impl Caller<'_> {
             }
             _ => (&self.instance.service.0, ServiceLookup::Plain),
         };
-        let fits = |wanted: &str, own: &str| wanted.is_empty() || fold(wanted) == fold(own);
-        tenancy.partition() == owner.partition()
-            && fits(&wanted.namespace, tenancy.namespace())
-            && fits(&wanted.name, service)
+        names_service(wanted, owner, tenancy, service)
             && wanted
                 .meta
                 .iter()

@@ -9,6 +9,7 @@ use crate::{
 use entries::proxy::check_regex;
 use proxy_plan::{Filter, PathMatch, RateLimit, Route, RouteMatch, VirtualHost};
 use service_config::View;
+use types::entry::InstanceRateLimits;
 
 /// The first Envoy version that can create a token bucket per descriptor value, which per-caller limits need.
 const PER_CALLER_SINCE: Version = (1, 34, 0);
@@ -46,6 +47,11 @@ impl RateLimiter {
         if limits.per_caller && !per_caller {
             report("PerCaller needs Envoy 1.34, so all callers share each limit");
         }
+        Self::of(limits, per_caller, report)
+    }
+
+    /// Plans the token buckets. `report` gets the reason for each path that is left out.
+    pub(crate) fn of(limits: &InstanceRateLimits, per_caller: bool, mut report: impl FnMut(&str)) -> Self {
         // Entries restored from a snapshot may be unvalidated, so clamp the numbers.
         let bucket = |per_second: i64, burst: i64| {
             let burst = clamped(if burst > 0 { burst } else { per_second });

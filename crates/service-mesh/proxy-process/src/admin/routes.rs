@@ -120,6 +120,7 @@ fn stats(admin: &Admin, query: Query<'_>, format: Format) -> Response {
         ("server.concurrency", Value::Gauge(admin.concurrency.get() as u64)),
         ("server.memory_allocated", Value::Gauge(anonymous_memory().unwrap_or(0))),
         ("control_plane.connected_state", Value::Gauge(state.connected.into())),
+        ("control_plane.stale_configuration", Value::Gauge(state.is_stale.into())),
         ("cluster_manager.cds.update_rejected", Value::Counter(state.clusters_rejected)),
         ("listener_manager.lds.update_rejected", Value::Counter(state.listeners_rejected)),
     ] {

@@ -1,6 +1,6 @@
 //! One request or TCP connection to an endpoint of a cluster.
 
-use super::{Cluster, Failure, Lease, host::Host, http2::Http2, pool::Link};
+use super::{Cluster, Failure, Lease, host::Host, http2::Http2, pool::Link, probe::Tunneled};
 use crate::{
     http::{Replayable, Source},
     shared::Shared,
@@ -105,7 +105,19 @@ impl<'a> Call<'a> {
         if let Some(connection) = self.awaited.upgrade() {
             connection.request_ping();
         }
+        // The process behind a pooled connection may hang, which only a handshake tells from a slow application.
+        if let Some((cluster, host)) = self.chosen.as_ref().filter(|(cluster, _)| cluster.plan.tls.is_some())
+        {
+            cluster.probe(&self.shared.common, host);
+        }
         self.observe(Observation::LocalFailure);
+    }
+
+    /// The chosen endpoint, unless the proxy speaks TLS to it.
+    pub(crate) fn into_tunneled(self) -> Option<Tunneled> {
+        self.chosen
+            .filter(|(cluster, _)| cluster.plan.tls.is_none())
+            .map(|(cluster, host)| Tunneled(cluster, host))
     }
 
     fn observe(&mut self, observation: Observation) {

@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use proxy_core::{
     balance::{Balancer, Criteria, Member, Placement},
     eject::Observation,
+    names::{Placed, place},
 };
-use proxy_plan::{self as plan, Address, Breakers, Discovery, Endpoint, Endpoints, Group, Str};
+use proxy_plan::{self as plan, Address, Breakers, Discovery, Endpoints, Group, Str};
 use rand::RngCore;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -116,7 +117,7 @@ impl Cluster {
             Discovery::Dns { groups, .. } => {
                 // Reuse the known addresses, so that health changes apply without waiting for DNS.
                 let known = cluster.members.lock().names.clone();
-                cluster.replace_endpoints(groups, common.now(), |endpoint| dns::addresses(endpoint, &known));
+                cluster.replace_endpoints(groups, common.now(), |host| dns::addresses(host, &known));
                 common.spawn("dns", dns::follow(common.clone(), Arc::downgrade(&cluster), known));
             }
             _ => {}
@@ -138,7 +139,7 @@ impl Cluster {
 
     pub(crate) fn set_endpoints(&self, groups: Vec<Group>, now: Duration) {
         if self.plan.discovery == Discovery::Catalog {
-            self.replace_endpoints(&groups, now, |endpoint| vec![endpoint.host.clone()]);
+            self.replace_endpoints(&groups, now, |host| vec![host.clone()]);
             self.members.lock().groups = Some(groups);
         }
     }
@@ -148,22 +149,15 @@ impl Cluster {
         &self,
         groups: &[Group],
         now: Duration,
-        addresses: impl Fn(&Endpoint) -> Vec<Str>,
+        addresses: impl Fn(&Str) -> Vec<Str>,
     ) {
         let (mut hosts, mut names) = (Vec::new(), dns::Known::new());
-        for (number, group) in (0..).zip(groups) {
-            let share = group.share.as_ref().map(|(_, weight)| (number, *weight));
-            for endpoint @ Endpoint { healthy, weight, .. } in &group.endpoints {
-                let placement =
-                    Placement { healthy: *healthy, weight: *weight, priority: group.priority, share };
-                hosts.extend(addresses(endpoint).into_iter().map(|ip| {
-                    let hostname = (ip != endpoint.host).then(|| endpoint.host.clone());
-                    if let Some(name) = &hostname {
-                        names.entry(name.clone()).or_default().insert(ip.clone());
-                    }
-                    (Host::new(Address::Tcp(ip, endpoint.port), hostname), placement)
-                }));
+        for Placed { host, address, port, placement } in place(&self.plan.discovery, groups, &addresses) {
+            let hostname = (address != *host).then(|| host.clone());
+            if let Some(name) = &hostname {
+                names.entry(name.clone()).or_insert_with(|| addresses(name));
             }
+            hosts.push((Host::new(Address::Tcp(address, port), hostname), placement));
         }
         let mut members = self.members.lock();
         members.names = names;

@@ -9,7 +9,7 @@ use crate::{
     common::Common,
     network,
     stats::Counter,
-    stream::{Io, Socket, Stream},
+    stream::{Socket, Stream},
     tls,
 };
 use parking_lot::Mutex;
@@ -94,7 +94,7 @@ impl Host {
             .filter(|limit| !limit.is_zero())
             .unwrap_or(defaults::CONNECT_TIMEOUT);
         let start = common.now();
-        let opened = tokio::time::timeout(limit, self.open(common, cluster, slot)).await;
+        let opened = tokio::time::timeout(limit, self.open_or_probe(common, cluster, slot)).await;
         if let Some(observer) = &common.context.observer {
             observer.dialed(matches!(opened, Ok(Ok(_))).then(|| common.now() - start));
         }
@@ -118,24 +118,40 @@ impl Host {
         Err(Failure::Connect(why.into()))
     }
 
-    async fn dial(&self, common: &Arc<Common>, cluster: &Cluster) -> io::Result<Io> {
-        let mut connecting = Box::pin(network::connect(common, &self.address, cluster.plan.keepalive));
-        if let Ok(outcome) = tokio::time::timeout(super::probe::SLOW_CONNECT, &mut connecting).await {
+    async fn open_or_probe(&self, common: &Arc<Common>, cluster: &Cluster, slot: Slot) -> io::Result<Stream> {
+        let mut opening = Box::pin(self.open(common, cluster, slot));
+        if let Ok(outcome) = tokio::time::timeout(super::probe::SLOW_CONNECT, &mut opening).await {
             return outcome;
         }
         cluster.probe(common, self);
-        connecting.await
+        opening.await
     }
 
     async fn open(&self, common: &Arc<Common>, cluster: &Cluster, slot: Slot) -> io::Result<Stream> {
-        let mut socket = Socket::new(self.dial(common, cluster).await?, Some(slot));
-        let Some(plan) = &cluster.plan.tls else { return Ok(Stream::plain(socket)) };
-        socket.may_omit_close_notify = matches!(plan.trust, Trust::External(..));
-        let config = cluster.tls.get(&common.secrets, || tls::client(plan, &common.secrets));
-        let config = config.map_err(|why| io::Error::other(why.to_string()))?;
+        let mut socket =
+            Socket::new(network::connect(common, &self.address, cluster.plan.keepalive).await?, Some(slot));
+        let Some(connector) = cluster.connector(common) else { return Ok(Stream::plain(socket)) };
+        socket.may_omit_close_notify =
+            cluster.plan.tls.as_ref().is_some_and(|plan| matches!(plan.trust, Trust::External(..)));
+        let (connector, name) = connector.map_err(|why| io::Error::other(why.to_string()))?;
+        connector.connect(name, socket).await.map(Stream::tls)
+    }
+}
+
+impl Cluster {
+    /// The TLS settings and the SNI of new connections; `None` for plaintext.
+    pub(super) fn connector(
+        &self,
+        common: &Common,
+    ) -> Option<Result<(TlsConnector, ServerName<'static>), Str>> {
+        let plan = self.plan.tls.as_ref()?;
         let name = sni::alias(&plan.sni).unwrap_or_else(|| plan.sni.to_string());
         // Falling back to an IP address suppresses the SNI.
         let name = ServerName::try_from(name).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        TlsConnector::from(config).connect(name, socket).await.map(Stream::tls)
+        Some(
+            self.tls
+                .get(&common.secrets, || tls::client(plan, &common.secrets))
+                .map(|config| (config.into(), name)),
+        )
     }
 }

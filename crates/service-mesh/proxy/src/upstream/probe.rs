@@ -1,27 +1,52 @@
-//! Detects an endpoint whose host has vanished, and takes it out of rotation long before the catalog does.
+//! Detects an endpoint that has stopped answering, and takes it out of rotation long before the catalog does.
 //!
-//! Outlier detection would need five timeouts, and would restore the endpoint after a fixed time. A probe is a bare TCP connection, which a
-//! live host's kernel answers even if the application is busy. An endpoint is probed only after it has left packets unanswered.
+//! Outlier detection would need five timeouts, would restore the endpoint after a fixed time, and never ejects a cluster's last endpoint,
+//! such as the gateway to a lost datacenter. A probe needs nothing of the application, which may merely be busy. An endpoint is probed only
+//! after it has been slow to answer.
 
 use super::{Cluster, cluster::Members, host::Host};
-use crate::{common::Common, network, stats::ClusterStats};
+use crate::{common::Common, network, stats::ClusterStats, stream::Socket, tls};
 use parking_lot::Mutex;
 use proxy_core::eject;
 use proxy_plan::{Address, defaults::CONNECT_TIMEOUT};
+use rustls_pki_types::ServerName;
 use std::{
     collections::BTreeSet,
-    io::ErrorKind,
+    io::{self, ErrorKind},
     net::SocketAddr,
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    time::{Instant, sleep, timeout},
+};
+use tokio_rustls::TlsConnector;
 
-/// A connection attempt that takes this long triggers a probe.
-pub(super) const SLOW_CONNECT: Duration = Duration::from_secs(1);
+/// A connection attempt or a TLS handshake that takes this long triggers a probe.
+pub(crate) const SLOW_CONNECT: Duration = Duration::from_secs(1);
 /// The probe timeout, long enough for at least three SYNs.
 const TIMEOUT: Duration = Duration::from_millis(3500);
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// What an endpoint must do after it has accepted a probe's connection.
+pub(super) enum Question {
+    Nothing,
+    /// Complete the cluster's TLS handshake, which also proves the path behind any gateways.
+    Handshake(TlsConnector, ServerName<'static>),
+    /// React to a ClientHello without an SNI, which a gateway does by itself. This is for TLS that is passed through.
+    Hello,
+}
+
+/// The endpoint of a connection whose TLS is passed through.
+pub(crate) struct Tunneled(pub(super) Arc<Cluster>, pub(super) Arc<Host>);
+
+impl Tunneled {
+    /// Probes the endpoint, because it has not answered the ClientHello.
+    pub(crate) fn probe(&self, common: &Arc<Common>) {
+        self.0.start_probe(common, &self.1, || Question::Hello);
+    }
+}
 
 impl Cluster {
     pub(crate) fn probe_among(&self, common: &Arc<Common>, addresses: &BTreeSet<SocketAddr>) {
@@ -45,6 +70,13 @@ impl Cluster {
 
     /// Probes an endpoint until it responds. Does nothing if a probe is already running or outlier detection is off.
     pub(super) fn probe(&self, common: &Arc<Common>, host: &Host) {
+        self.start_probe(common, host, || match self.connector(common) {
+            Some(Ok((connector, name))) => Question::Handshake(connector, name),
+            Some(Err(_)) | None => Question::Nothing,
+        });
+    }
+
+    fn start_probe(&self, common: &Arc<Common>, host: &Host, question: impl FnOnce() -> Question) {
         if !self.plan.ejection.as_ref().is_some_and(eject::is_enforced)
             || !self.members.lock().probed.insert(host.key)
         {
@@ -56,6 +88,7 @@ impl Cluster {
             stats: self.stats.clone(),
             address: host.address.clone(),
             key: host.key,
+            question: question(),
             // A connect timeout above the default indicates a slow link, so use it as the probe timeout.
             timeout: self.plan.connect_timeout.filter(|limit| *limit > CONNECT_TIMEOUT).unwrap_or(TIMEOUT),
         };
@@ -69,6 +102,7 @@ struct Probe {
     stats: Arc<ClusterStats>,
     address: Address,
     key: u64,
+    question: Question,
     timeout: Duration,
 }
 
@@ -84,18 +118,32 @@ impl Probe {
         }
     }
 
-    /// Whether the host fails to respond. A refused connection counts as a response, and local errors are ignored.
+    /// Whether the endpoint keeps its callers waiting. A prompt refusal counts as a response, and local errors are ignored.
     async fn is_silent(&self) -> bool {
-        match timeout(self.timeout, network::connect(&self.common, &self.address, None)).await {
-            Ok(Ok(_)) => false,
-            Ok(Err(error)) => {
-                matches!(
-                    error.kind(),
-                    ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable
-                )
+        timeout(self.timeout, self.ask()).await.unwrap_or(Ok(true)).unwrap_or_else(|error| {
+            matches!(
+                error.kind(),
+                ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable
+            )
+        })
+    }
+
+    async fn ask(&self) -> io::Result<bool> {
+        let mut socket = Socket::new(network::connect(&self.common, &self.address, None).await?, None);
+        let connected = Instant::now();
+        match &self.question {
+            Question::Nothing => {}
+            Question::Handshake(connector, name) => match connector.connect(name.clone(), socket).await {
+                Ok(mut stream) => stream.shutdown().await?,
+                // A gateway that gives up on its own endpoint refuses late.
+                Err(_) => return Ok(connected.elapsed() >= SLOW_CONNECT),
+            },
+            Question::Hello => {
+                socket.write_all(&tls::client_hello().map_err(io::Error::other)?).await?;
+                socket.read_u8().await?;
             }
-            Err(_elapsed) => true,
         }
+        Ok(false)
     }
 
     /// Records the result of probing an endpoint, and returns whether to probe it again.

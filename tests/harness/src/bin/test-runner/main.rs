@@ -43,7 +43,12 @@ fn test(program: &str, arguments: &[&str]) -> Result<ExitStatus> {
     if env::var_os(ISOLATES).is_some() {
         namespaces::enter(needs::of(&binary, &name).contains(needs::ADMIN), &mut command)?;
     }
-    let status = command.env("TMPDIR", scratch.path()).status().with_context(|| program.to_owned())?;
+    // Sidecars save their configuration in the state directory.
+    let status = command
+        .env("TMPDIR", scratch.path())
+        .env("XDG_STATE_HOME", scratch.path())
+        .status()
+        .with_context(|| program.to_owned())?;
     if status.success() {
         scratch.remove()?;
     }

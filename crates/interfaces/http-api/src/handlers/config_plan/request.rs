@@ -6,10 +6,13 @@ use config_plan::{Proposal, pause};
 use entries::{document::explain, lint::label};
 use serde::Deserialize;
 use serde_json::Value as Json;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use types::{
     Tenancy,
-    entry::{ConfigEntry, EntryKind},
+    entry::{ConfigEntry, EntryKey, EntryKind},
     validate::limits::ENTRY_CHANGES_MAX,
 };
 
@@ -41,18 +44,39 @@ pub(super) async fn decode(body: &[u8], tenancy: &Tenancy) -> Result<Vec<Proposa
                 let why = if mistakes.is_empty() { error.to_string() } else { mistakes.join("\n") };
                 refuse(format!("{key}[{i}]: {why}"))
             })?;
-            entry.index.modify = value["ModifyIndex"].as_u64().unwrap_or_default();
+            entry.index.modify = modify_index(&value)
+                .ok_or_else(|| refuse(format!("{key}[{i}]: ModifyIndex is not a number")))?;
             proposals.push(Proposal { entry: Arc::new(entry), is_deletion });
         }
     }
     Ok(proposals)
 }
 
+/// An entry's `ModifyIndex` in any style, or 0 without one.
+fn modify_index(entry: &Json) -> Option<u64> {
+    let mut fields = entry.as_object().into_iter().flatten();
+    let given = fields
+        .find(|(key, value)| key.replace('_', "").eq_ignore_ascii_case("ModifyIndex") && !value.is_null());
+    given.map_or(Some(0), |(_, value)| value.as_u64())
+}
+
+/// The stored entries, by tenancy, kind and name.
+#[derive(Default)]
+pub(super) struct Stored(BTreeMap<(Tenancy, EntryKey), Arc<ConfigEntry>>);
+
+impl Stored {
+    pub(super) fn new(entries: &[Arc<ConfigEntry>]) -> Self {
+        Self(entries.iter().map(|entry| ((entry.tenancy.clone(), entry.key()), entry.clone())).collect())
+    }
+
+    pub(super) fn of(&self, entry: &ConfigEntry) -> Option<&ConfigEntry> {
+        let key = EntryKey::new(entry.kind(), &api::entry::shown_name(entry));
+        self.0.get(&(entry.tenancy.clone(), key)).map(Arc::as_ref)
+    }
+}
+
 /// Normalizes and validates each entry as a real write would.
-pub(super) async fn prepare(
-    proposals: &mut [Proposal],
-    stored: &[Arc<ConfigEntry>],
-) -> Result<(), HttpError> {
+pub(super) async fn prepare(proposals: &mut [Proposal], stored: &Stored) -> Result<(), HttpError> {
     let mut seen = BTreeSet::new();
     for proposal in proposals {
         pause().await;
@@ -66,7 +90,7 @@ pub(super) async fn prepare(
                 entry.name = name;
                 Ok(())
             }
-            false => prepare_write(entry, &name, stored),
+            false => prepare_write(entry, stored),
         };
         prepared.map_err(|why| HttpError::bad_request(format!("{}: {why}", label(entry))))?;
         if !seen.insert((entry.tenancy.clone(), entry.key())) {
@@ -76,15 +100,14 @@ pub(super) async fn prepare(
     Ok(())
 }
 
-fn prepare_write(entry: &mut ConfigEntry, name: &str, stored: &[Arc<ConfigEntry>]) -> Result<(), String> {
+fn prepare_write(entry: &mut ConfigEntry, stored: &Stored) -> Result<(), String> {
     if older_clients::take_key(entry) {
-        let is_it = |old: &&Arc<ConfigEntry>| {
-            old.kind() == entry.kind() && old.name.eq_ignore_ascii_case(name) && old.tenancy == entry.tenancy
-        };
-        let old = stored.iter().find(is_it).ok_or_else(|| {
+        let old = stored.of(entry).ok_or_else(|| {
             format!("no stored entry has the fields that the Meta key {FIELDS_KEY:?} names")
         })?;
         *entry = older_clients::restore(entry, old)?;
     }
-    entries::prepare(entry).map_err(|refusal| refusal.to_string())
+    entries::prepare(entry)
+        .and_then(|()| mesh::check_extensions(entry))
+        .map_err(|refusal| refusal.to_string())
 }

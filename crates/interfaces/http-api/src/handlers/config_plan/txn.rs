@@ -1,20 +1,15 @@
 //! `/v1/config-txn`: writes and deletes the config entries of a plan at once. Not in Consul.
 
-use super::{in_turns, request};
-use crate::{
-    context::Ctx,
-    error::HttpError,
-    handlers::common::{ReplyFuture, ask, plain_options},
-    reply::Reply,
-};
+use super::{cluster, in_turns, request};
+use crate::{context::Ctx, error::HttpError, handlers::common::ReplyFuture, reply::Reply};
 use api::entry::older_clients::FIELDS_KEY;
 use bytes::Bytes;
+use config_plan::Proposal;
 use http::StatusCode;
 use types::{
     RequestError,
     command::Command,
     error::text::{STALE_ENTRY, TWO_DATACENTERS},
-    query::{Query, QueryResult},
 };
 
 pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
@@ -23,21 +18,17 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
         if proposals.is_empty() {
             return Err(HttpError::bad_request("The request has neither Entries nor Delete"));
         }
-        let (mut stored, mut expected) = (Vec::new(), Vec::new());
-        for proposal in &proposals {
-            let entry = &proposal.entry;
-            expected.push(ctx.params.has("cas").then_some(entry.index.modify));
-            // Such an entry comes from a client that lacks some fields, and keeps the stored ones.
-            if entry.meta.contains_key(FIELDS_KEY) && !proposal.is_deletion {
-                let (tenancy, name) = (entry.tenancy.clone(), api::entry::shown_name(entry));
-                let query = Query::ConfigEntry { tenancy, kind: entry.kind(), name };
-                let found = ask(ctx, query, &plain_options(ctx, ctx.datacenter())).await?.result;
-                if let (QueryResult::ConfigEntry(Some(old)), Some(cas)) = (found, expected.last_mut()) {
-                    cas.get_or_insert(old.index.modify);
-                    stored.push(old);
-                }
-            }
+        // Such an entry comes from a client that lacks some fields, and keeps the stored ones.
+        let keeps_fields = |one: &Proposal| one.entry.meta.contains_key(FIELDS_KEY) && !one.is_deletion;
+        let mut stored = request::Stored::default();
+        if proposals.iter().any(keeps_fields) {
+            let from_primary = proposals.iter().all(|proposal| proposal.entry.kind().is_shared());
+            stored = request::Stored::new(&cluster::entries(ctx, &proposals, from_primary).await?.entries);
         }
+        let expected = Vec::from_iter(proposals.iter().map(|one| match ctx.params.has("cas") {
+            true => Some(one.entry.index.modify),
+            false => stored.of(&one.entry).filter(|_| keeps_fields(one)).map(|old| old.index.modify),
+        }));
         in_turns(request::prepare(&mut proposals, &stored)).await??;
         let changes = proposals.into_iter().zip(expected).map(|(proposal, cas)| proposal.to_change(cas));
         let command = Command::EntryChanges(changes.collect());

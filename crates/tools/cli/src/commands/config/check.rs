@@ -12,8 +12,15 @@ use api_client::{
 use entries::lint::{self, Finding, Referent, Report, Target};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, sync::Arc};
-use types::entry::{ConfigEntry, EntryKind};
+use service_config::chain::EntryIndex;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use types::{
+    Tenancy,
+    entry::{ConfigEntry, EntryKind},
+};
 
 pub(super) const FORMAT: Flag =
     Flag::new("format", Kind::Text, "Output format: pretty or json. Default: pretty.");
@@ -58,6 +65,9 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     let report = lint::check(&entries);
     let mut findings = if live { confirm(&client, report)? } else { report.findings };
+    if live {
+        findings.extend(of_extensions(&client, &entries, &entries)?);
+    }
     findings.extend(files.ignored_keys().into_iter().chain(files.invalid));
     findings.sort_by(|a, b| a.entry.cmp(&b.entry));
     if as_json {
@@ -96,6 +106,28 @@ pub(super) fn confirm(client: &Client, report: Report) -> Result<Vec<Finding>, F
             Err(ClientError::Status { status: 403, .. }) => {}
             Err(error) => return Err(Failure::request("Error checking references")(error)),
         }
+    }
+    Ok(findings)
+}
+
+/// Checks the extensions of the `selected` ones of `all` entries against their services' proxies.
+pub(super) fn of_extensions(
+    client: &Client,
+    all: &[Arc<ConfigEntry>],
+    selected: &[Arc<ConfigEntry>],
+) -> Result<Vec<Finding>, Failure> {
+    let (index, mut findings) = (EntryIndex::new(all), Vec::new());
+    for entry in selected.iter().filter(|entry| config_plan::has_extensions(entry)) {
+        let of = |endpoint| instances(client, endpoint, &entry.tenancy, &entry.name, "");
+        let sidecars = of("connect")?.into_iter().filter(|one| one.service.kind == "connect-proxy");
+        let kinds =
+            sidecars.chain(of("service")?).map(|one| one.service.kind).filter(|kind| !kind.is_empty());
+        let kinds = BTreeSet::from_iter(kinds);
+        findings.extend(config_plan::extension_problems(
+            entry,
+            &index,
+            &Vec::from_iter(kinds.iter().map(String::as_str)),
+        ));
     }
     Ok(findings)
 }
@@ -150,17 +182,24 @@ struct Service {
     kind: String,
 }
 
+fn instances(
+    client: &Client,
+    endpoint: &str,
+    tenancy: &Tenancy,
+    service: &str,
+    filter: &str,
+) -> Result<Vec<Instance>, Failure> {
+    let scope = Params::new().with("ns", tenancy.namespace()).with("partition", tenancy.partition());
+    let answer = client
+        .get(&format!("/v1/health/{endpoint}/{service}"), client.scoped(scope.with_some("filter", filter)));
+    answer
+        .and_then(|answer| answer.json())
+        .map_err(Failure::request(format!("Error listing the instances of {service}")))
+}
+
 /// Whether the discovery chain target has any instance, healthy or not, that a proxy would use as an endpoint.
 fn has_instances(client: &Client, target: &Target) -> Result<bool, Failure> {
-    let list = |endpoint: &str, filter: &str| {
-        let what = format!("Error listing the instances of {}", target.service);
-        let scope = Params::new()
-            .with("ns", target.tenancy.namespace())
-            .with("partition", target.tenancy.partition());
-        let path = format!("/v1/health/{endpoint}/{}", target.service);
-        let answer = client.get(&path, client.scoped(scope.with_some("filter", filter)));
-        answer.and_then(|answer| answer.json::<Vec<Instance>>()).map_err(Failure::request(what))
-    };
+    let list = |endpoint, filter: &str| instances(client, endpoint, &target.tenancy, &target.service, filter);
     let is_gateway = |instance: &Instance| instance.service.kind == "terminating-gateway";
     if !list("connect", &target.filter)?.iter().all(is_gateway) {
         return Ok(true);

@@ -104,7 +104,8 @@ impl File {
     /// The entry as it would be stored, or why it is invalid.
     pub(super) fn prepared(&self) -> Result<Arc<ConfigEntry>, Vec<Finding>> {
         let mut entry = self.entry.clone();
-        let Err(refusal) = entries::prepare(&mut entry) else { return Ok(Arc::new(entry)) };
+        let checked = entries::prepare(&mut entry).and_then(|()| mesh::check_extensions(&entry));
+        let Err(refusal) = checked else { return Ok(Arc::new(entry)) };
         let (document, error) = (Document::new(&self.node), one_line(&refusal.to_string()));
         let choices = document.invalid_choices();
         if choices.is_empty() {

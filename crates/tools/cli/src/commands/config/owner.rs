@@ -83,7 +83,7 @@ pub(super) fn claim(
     }
     if !foreign.is_empty() {
         let failure = Failure::new(format!("Nothing was written:\n{}", foreign.join("\n")));
-        return Err(failure.advise("To take an entry over, write its file once without -owner."));
+        return Err(failure.advise("To take an entry over, write its file once without -owner. Name another partition with -partition, and in a secondary the primary with -datacenter."));
     }
     if !prunes {
         return Ok(Vec::new());

@@ -201,13 +201,15 @@ fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
         files.valid.iter().map(|(file, entry)| (lint::label(entry), file)).collect();
     let written: Vec<Arc<ConfigEntry>> = files.valid.iter().map(|(_, entry)| entry.clone()).collect();
     let live = || {
-        let mut report = lint::check(&written);
+        let (mut report, mut skipped) = (lint::check(&written), Vec::new());
+        let extends = written.iter().any(|entry| config_plan::has_extensions(entry));
         // Fetch the stored entries only if needed. Most entries do not reference other entries and can be checked alone.
-        if !(report.findings.is_empty() && report.targets.is_empty()) {
+        if extends || !(report.findings.is_empty() && report.targets.is_empty()) {
             let all = check::with_stored(client, &written)?;
             report = lint::check_selected(&all, |entry| by_label.contains_key(&lint::label(entry)));
+            skipped = check::of_extensions(client, &all, &written)?;
         }
-        check::confirm(client, report)
+        check::confirm(client, report).map(|findings| [findings, skipped].concat())
     };
     let findings = live().unwrap_or_else(|failure| {
         session

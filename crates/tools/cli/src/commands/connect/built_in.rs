@@ -76,6 +76,8 @@ pub(super) fn configure(
     // Make a gateway retry at startup instead of failing, because it has no listeners until its config entry exists.
     if proxy.kind.ends_with("-gateway") {
         options.startup = Startup::Retry;
+    } else {
+        options.save_configuration();
     }
     let agent_info = envoy::agent_self(client);
     let warn = |failure: Failure| {

@@ -103,6 +103,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
                     .warnings
                     .extend(failure.message.map(|why| format!("running without a bootstrap: {why}")));
                 options.http = Some(built_in::http(session, ProxyIdentity::OnNode { id, node }, None)?);
+                options.save_configuration();
             }
             Err(failure) => return Err(failure),
         }
@@ -125,6 +126,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         false => (ProxyIdentity::Unregistered(registration), None),
     };
     options.http = Some(built_in::http(session, identity, registration)?);
+    options.save_configuration();
     built_in::serve(options)
 }
 

@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 use service_config::{
     View,
     api_gateway::Externals,
-    chain::{Chain, Node, Request, compile},
+    chain::{Chain, Node, Request, Routed, compile},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -110,13 +110,12 @@ impl<'a> Routes<'a> {
             marks: BTreeMap::new(),
         };
         let kinds = [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
-        let names =
-            entries.iter().filter(|entry| kinds.contains(&entry.kind())).map(|entry| fold(&entry.name));
+        let own = || entries.iter().filter(|entry| entry.tenancy == *view.tenancy());
+        let names = own().filter(|entry| kinds.contains(&entry.kind())).map(|entry| fold(&entry.name));
         for service in names.collect::<BTreeSet<_>>() {
             let request =
                 Request { service: &service, datacenter, trust_domain: "", overrides: &Default::default() };
-            // Show the service without routing if its discovery chain does not compile. It may need entries that are hidden by ACLs or in
-            // another namespace.
+            // Show the service without routing if its discovery chain does not compile. It may need entries that are hidden by ACLs.
             let Ok(chain) = compile(view, &request) else { continue };
             let mut leaves = Vec::new();
             out.walk(&chain, &chain.start, &Leaf::default(), &mut leaves);
@@ -137,7 +136,7 @@ impl<'a> Routes<'a> {
             );
             out.unrouted.insert(service, leaves);
         }
-        for entry in entries.iter().filter(|entry| entry.kind() == EntryKind::ServiceDefaults) {
+        for entry in own().filter(|entry| entry.kind() == EntryKind::ServiceDefaults) {
             let mut extensions = view.defaults(&entry.name).into_iter().flat_map(|d| &d.envoy_extensions);
             if extensions.any(|extension| extension.name == "praetor/fault") {
                 let fault = Some("praetor/fault extension".to_owned());
@@ -147,35 +146,37 @@ impl<'a> Routes<'a> {
         out
     }
 
-    /// Collects the final destinations below chain node `key`. Recursion is at most three deep: router, splitter, resolver.
+    /// Collects the final destinations of the routes that proxies get.
+    fn walk_routes(&self, chain: &Chain, routes: &[Routed], out: &mut Vec<Leaf>) {
+        for routed in routes.iter().filter(|routed| mesh::predict::route(&routed.route).is_some()) {
+            let policy = routed.route.destination.as_ref().map(|to| &to.policy);
+            let fault = policy.and_then(|p| p.fault.as_ref()).map(describe);
+            self.walk(chain, &routed.next, &Leaf { fault, ..Leaf::default() }, out);
+            for (key, mirror) in routed.mirrors.iter().zip(policy.iter().flat_map(|p| &p.mirrors)) {
+                self.walk(
+                    chain,
+                    key,
+                    &Leaf { mirror: Some(percent(mirror.percent)), ..Leaf::default() },
+                    out,
+                );
+            }
+        }
+    }
+
+    /// Collects the final destinations below chain node `key`.
     fn walk(&self, chain: &Chain, key: &str, so_far: &Leaf, out: &mut Vec<Leaf>) {
-        match chain.nodes.get(key) {
-            Some(Node::Router(routes)) => {
-                for routed in routes {
-                    let policy = routed.route.destination.as_ref().map(|to| &to.policy);
-                    let fault = policy.and_then(|p| p.fault.as_ref()).map(describe);
-                    self.walk(chain, &routed.next, &Leaf { fault, ..Leaf::default() }, out);
-                    for (key, mirror) in routed.mirrors.iter().zip(policy.iter().flat_map(|p| &p.mirrors)) {
-                        let mirror = Some(percent(mirror.percent));
-                        self.walk(chain, key, &Leaf { mirror, ..Leaf::default() }, out);
-                    }
-                }
-            }
-            Some(Node::Splitter { splits, .. }) => {
-                for split in splits.iter().filter(|split| split.weight.0 > 0) {
-                    let weight = share(split.weight.0, 10_000);
-                    self.walk(chain, &split.next, &Leaf { weight, ..so_far.clone() }, out);
-                }
-            }
-            Some(Node::Resolver(resolver)) => {
-                out.extend(chain.targets.get(&resolver.target).map(|to| Leaf {
-                    service: to.service.clone(),
-                    subset: to.subset.clone(),
-                    location: self.location(&to.tenancy, &to.datacenter, &to.peer),
-                    ..so_far.clone()
-                }));
-            }
-            None => {}
+        if let Some(Node::Router(routes)) = chain.nodes.get(key) {
+            return self.walk_routes(chain, routes, out);
+        }
+        for (split, resolver) in chain.branches(key) {
+            let weight = split.map_or(10_000, |split| split.weight.0);
+            out.extend(chain.targets.get(&resolver.target).filter(|_| weight > 0).map(|to| Leaf {
+                service: to.service.clone(),
+                subset: to.subset.clone(),
+                location: self.location(&to.tenancy, &to.datacenter, &to.peer),
+                weight: share(weight, 10_000),
+                ..so_far.clone()
+            }));
         }
     }
 

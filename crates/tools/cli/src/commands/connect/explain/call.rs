@@ -1,8 +1,8 @@
 //! The request to explain.
 
 use crate::{commands::Failure, text::quote};
-use std::net::IpAddr;
-use types::names::DEFAULT;
+use mesh::predict::Request;
+use types::{Tenancy, names::DEFAULT};
 
 /// A fully qualified service name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,6 +19,10 @@ impl Service<'_> {
     pub(crate) fn is(&self, other: Self) -> bool {
         let parts = |s: &Self| [s.peer, s.partition, s.namespace, s.name].map(str::to_lowercase);
         parts(self) == parts(&other)
+    }
+
+    pub(crate) fn tenancy(&self) -> Tenancy {
+        Tenancy::new(self.partition, self.namespace)
     }
 
     /// Returns `partition/namespace/name`, as used in intentions.
@@ -44,20 +48,11 @@ impl Service<'_> {
 pub(crate) struct Call<'a> {
     pub(crate) source: Service<'a>,
     pub(crate) destination: Service<'a>,
-    pub(crate) path: &'a str,
-    pub(crate) method: &'a str,
-    pub(crate) given: &'a Attributes,
+    pub(crate) request: &'a Request,
+    /// The port of the application, if it was given.
+    pub(crate) port: Option<u16>,
     /// The mesh gateway mode of the upstream, if it sets one.
     pub(crate) mode: &'a str,
-}
-
-/// Optional request attributes from the flags.
-#[derive(Default)]
-pub(crate) struct Attributes {
-    pub(crate) source_ip: Option<IpAddr>,
-    pub(crate) client_ip: Option<IpAddr>,
-    pub(crate) port: Option<u16>,
-    pub(crate) host: Option<String>,
 }
 
 /// Parses a service name. Omitted parts are taken from `defaults`.

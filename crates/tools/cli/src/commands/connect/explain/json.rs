@@ -1,7 +1,10 @@
 //! Reads API responses. A missing field counts as empty.
 
-use serde_json::Value as Json;
-use types::names::DEFAULT;
+use serde_json::{Value as Json, json};
+use types::{
+    entry::{ConfigEntry, EntryBody},
+    names::DEFAULT,
+};
 
 pub(crate) fn list(value: &Json) -> &[Json] {
     value.as_array().map_or(&[], Vec::as_slice)
@@ -17,4 +20,15 @@ pub(crate) fn healthy(rows: &[Json]) -> usize {
 
 pub(crate) fn or_default(namespace: &str) -> &str {
     if namespace.is_empty() { DEFAULT } else { namespace }
+}
+
+/// Decodes parts of a response as the fields of an entry of `kind`. `None` if they come from a later release, and have new fields.
+pub(crate) fn entry(kind: &str, mut fields: Json) -> Option<ConfigEntry> {
+    (fields["Kind"], fields["Name"]) = (kind.into(), "explained".into());
+    api::entry::decode(&fields).ok()
+}
+
+/// Decodes one item of the list `key` of an entry of `kind`.
+pub(crate) fn item(kind: &str, key: &str, item: &Json) -> Option<EntryBody> {
+    entry(kind, json!({ key: [item] })).map(|entry| entry.body)
 }

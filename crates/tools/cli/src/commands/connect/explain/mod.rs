@@ -1,6 +1,7 @@
 //! `connect explain`: reports whether one service can reach another and, if not, what blocks the request.
 //!
-//! `fetch` makes the API requests, `decide` turns the responses into steps, and `print` formats them.
+//! `fetch` makes the API requests, `decide` turns the responses into steps, and `print` formats them. Requests are matched and rewritten
+//! by [`mesh::predict`], with the proxy's own code.
 
 mod call;
 mod decide;
@@ -13,9 +14,10 @@ use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
 };
-use call::{Attributes, Call, Service, parse_service};
+use call::{Call, Service, parse_service};
 use decide::dry_run;
 use json::or_default;
+use mesh::predict::Request;
 use std::str::FromStr;
 use types::names::DEFAULT;
 
@@ -23,10 +25,10 @@ pub(crate) static COMMAND: Command = Command {
     path: "connect explain",
     synopsis: "Explain whether one service can reach another",
     usage: "[options] SOURCE DESTINATION",
-    about: "Traces a request from the upstream of SOURCE's proxy through intentions,\n\
-            routes and traffic splits to healthy instances of DESTINATION, and checks the\n\
+    about: "Traces a request from the upstream of SOURCE's proxy through routes, traffic splits,\n\
+            intentions and extensions to healthy instances of DESTINATION, and checks the\n\
             proxies that this agent configures. Exits with status 2 if the request is\n\
-            blocked.\n\n\
+            blocked, and also if only a share of such requests is.\n\n\
             Write a service in another namespace as NAMESPACE/NAME, one in another\n\
             partition as PARTITION/NAMESPACE/NAME, and one of a cluster peer as\n\
             peer:PEER/NAME or peer:PEER/NAMESPACE/NAME.\n\n    \
@@ -34,6 +36,7 @@ pub(crate) static COMMAND: Command = Command {
     flags: &[
         Flag::new("path", Kind::Text, "Request path, for HTTP services. Default: /."),
         Flag::new("method", Kind::Text, "Request method. Default: GET."),
+        Flag::new("header", Kind::List, "Request header, as NAME:VALUE. May be repeated."),
         Flag::new("host", Kind::Text, "Request host, for permissions with Hosts."),
         Flag::new("port", Kind::Text, "Port of the application, for permissions with Ports."),
         Flag::new("source-ip", Kind::Text, "Address of the connection, for permissions with IPs."),
@@ -53,10 +56,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let [source, destination] = session.flags.args.as_slice() else {
         return Err(Failure::with_help("Two services are needed: SOURCE and DESTINATION"));
     };
-    let given = |flag: &str, default: &str| session.flags.given(flag).unwrap_or(default).to_owned();
     let (written, asked) = (source.clone(), destination.clone());
-    let (path, method) = (given("path", "/"), given("method", "GET").to_ascii_uppercase());
-    let given = &conditions(session)?;
+    let (request, port) = (&request(session)?, flag(session, "port")?);
     let client = session.client()?;
     let defaults =
         Service { peer: "", partition: DEFAULT, namespace: or_default(client.namespace()), name: "" };
@@ -71,7 +72,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         (_, "") => source.partition = destination.partition,
         _ => return Err(Failure::new("SOURCE or DESTINATION must be a local service")),
     }
-    let call = Call { source, destination, path: &path, method: &method, given, mode: "" };
+    let call = Call { source, destination, request, port, mode: "" };
     let mut steps = fetch::trace_request(&client, &call)?;
     if let Some(last) = steps.iter().rposition(|step| step.about == dry_run::ABOUT) {
         steps.insert(last + 1, fetch::dry_run_counts(session));
@@ -86,13 +87,22 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
 }
 
-fn conditions(session: &Context<'_, '_>) -> Result<Attributes, Failure> {
-    Ok(Attributes {
-        source_ip: flag(session, "source-ip")?,
-        client_ip: flag(session, "client-ip")?,
-        port: flag(session, "port")?,
-        host: flag(session, "host")?,
-    })
+fn request(session: &Context<'_, '_>) -> Result<Request, Failure> {
+    let flags = &session.flags;
+    let (method, path) = (flags.given("method").unwrap_or("GET").to_ascii_uppercase(), flags.text("path"));
+    let mut request = Request::new(&method, &format!("/{}", path.strip_prefix('/').unwrap_or(path)))
+        .map_err(|_malformed| {
+            Failure::new(format!("-method {method:?} and -path {path:?} are not a valid request"))
+        })?;
+    for header in
+        flags.list("header").iter().cloned().chain(flags.given("host").map(|host| format!("Host:{host}")))
+    {
+        let added =
+            header.split_once(':').and_then(|(name, value)| request.add_header(name, value.trim()).ok());
+        added.ok_or_else(|| Failure::new(format!("{header:?} is not a valid header: write NAME:VALUE")))?;
+    }
+    request.set_addresses(flag(session, "source-ip")?, flag(session, "client-ip")?);
+    Ok(request)
 }
 
 fn flag<T: FromStr<Err: std::fmt::Display>>(

@@ -1,61 +1,96 @@
 //! Traces a request through the routers and splitters of a discovery chain.
 
-use super::conditions::matches_http;
 use crate::commands::connect::explain::{
     call::Call,
-    json::{list, text},
+    json::{item, list, text},
     step::Step,
 };
+use mesh::predict::{self, Action, Fact, Request, Route, names_service};
 use serde_json::Value as Json;
+use types::entry::{self, EntryBody, RouteCaller};
+
+const ABOUT: &str = "route";
 
 /// A resolver target and its share of the requests.
-#[derive(PartialEq, Debug)]
+#[derive(Debug)]
 pub(crate) struct ChainTarget {
     pub(crate) target: String,
     /// The share of requests, in percent.
     pub(crate) share: f64,
     pub(crate) failover: Vec<String>,
-    /// The request path after rewrites.
-    pub(crate) path: String,
-}
-
-pub(super) fn rewritten(path: &str, http: &Json, destination: &Json) -> String {
-    match text(destination, "PrefixRewrite") {
-        "" => path.to_owned(),
-        new => format!(
-            "{new}{}",
-            path.get(text(http, "PathPrefix").len()..)
-                .filter(|_| text(http, "PathExact").is_empty())
-                .unwrap_or_default()
-        ),
-    }
+    /// The request after rewrites.
+    pub(crate) request: Request,
 }
 
 /// Whether a route with these `Callers` applies to the source. `None` if the answer differs between source instances.
-fn applies_to_source(callers: &[Json], call: &Call<'_>) -> Option<bool> {
-    let is_source = |caller: &&Json| {
-        let is = |key: &str, own: &str| {
-            text(caller, key).is_empty() || text(caller, key).eq_ignore_ascii_case(own)
-        };
-        let source = call.source;
-        let is_local =
-            source.peer.is_empty() && source.partition.eq_ignore_ascii_case(call.destination.partition);
-        is_local && is("Name", source.name) && is("Namespace", source.namespace)
+fn applies_to_source(callers: &[RouteCaller], call: &Call<'_>) -> Option<bool> {
+    let (source, owner) = (call.source, call.destination.tenancy());
+    let is_source = |caller: &&RouteCaller| {
+        source.peer.is_empty() && names_service(caller, &owner, &source.tenancy(), source.name)
     };
     let own: Vec<_> = callers.iter().filter(is_source).collect();
     if own.is_empty() {
         return Some(callers.is_empty());
     }
-    own.iter().any(|caller| caller["Subset"].is_null() && caller["Meta"].is_null()).then_some(true)
+    own.iter().any(|caller| caller.subset.is_empty() && caller.meta.is_empty()).then_some(true)
 }
 
-/// Returns the step for a route with a redirect or direct response.
-fn response(number: usize, destination: &Json) -> Option<Step> {
-    if !destination["Redirect"].is_null() {
-        return Some(Step::good("route", format!("route {number} redirects it")));
+fn definition(route: &Json) -> Option<entry::Route> {
+    let EntryBody::ServiceRouter(mut router) = item("service-router", "Routes", &route["Definition"])? else {
+        return None;
+    };
+    router.routes.pop()
+}
+
+/// Returns the route that takes the request with its next node, unless the route answers it.
+fn choose<'a>(routes: &'a [Json], call: &Call<'_>, steps: &mut Vec<Step>) -> Option<(Route, &'a str)> {
+    for (found, number) in routes.iter().zip(1..) {
+        let Some(given) = definition(found) else {
+            steps.push(Step::warning(
+                ABOUT,
+                format!("route {number} has settings that this command does not know"),
+            ));
+            continue;
+        };
+        let Some(route) = predict::route(&given) else { continue };
+        let applies = applies_to_source(given.matches.as_ref().map_or(&[], |one| &one.callers), call);
+        let matched = call.request.matches(&route);
+        if matched.is(false) || applies == Some(false) {
+            continue;
+        }
+        if applies.is_none() || !matched.holds_as_given() {
+            let when = match applies {
+                None => "for some of the caller's instances",
+                Some(_) if matched.depends_on.contains(&Fact::Host) => "depending on -host",
+                Some(_) => "depending on headers and query parameters",
+            };
+            steps.push(Step::good(ABOUT, format!("route {number} matches {when}")));
+            continue;
+        }
+        let bare = if matched.is(true) { "" } else { " without other headers" };
+        match (predict::status(&route), &route.action) {
+            (Some(status), _) => {
+                steps.push(Step::verdict(
+                    status < 400,
+                    ABOUT,
+                    format!("route {number} responds with status {status}"),
+                ));
+            }
+            (None, Action::Forward(_)) => {
+                steps.push(Step::good(ABOUT, format!("route {number} matches{bare}")));
+                let aborts = route.fault.as_ref().is_some_and(|fault| fault.abort.is_some());
+                steps.extend(
+                    aborts.then(|| {
+                        Step::warning(ABOUT, format!("route {number} aborts a share of the requests"))
+                    }),
+                );
+                return Some((route, text(found, "NextNode")));
+            }
+            (None, _) => steps.push(Step::good(ABOUT, format!("route {number} redirects it"))),
+        }
+        break;
     }
-    let status = destination["DirectResponse"]["Status"].as_u64()?;
-    Some(Step::verdict(status < 400, "route", format!("route {number} responds with status {status}")))
+    None
 }
 
 /// Walks the chain from `node`, and returns the targets that the request can reach.
@@ -63,57 +98,46 @@ pub(crate) fn walk_chain(
     chain: &Json,
     node: &str,
     call: &Call<'_>,
-    share: f64,
     steps: &mut Vec<Step>,
 ) -> Vec<ChainTarget> {
-    let found = &chain["Nodes"][node];
-    match text(found, "Type") {
-        "router" => {
-            for (i, route) in list(&found["Routes"]).iter().enumerate() {
-                let matches = &route["Definition"]["Match"]["HTTP"];
-                let applies = applies_to_source(list(&route["Definition"]["Match"]["Callers"]), call);
-                if !matches_http(matches, call) || applies == Some(false) {
-                    continue;
-                }
-                let number = i + 1;
-                let has_conditions =
-                    ["Header", "QueryParam"].iter().any(|key| !list(&matches[*key]).is_empty());
-                if applies.is_none() || has_conditions {
-                    let when = match applies {
-                        None => "for some of the caller's instances",
-                        Some(_) => "depending on headers and query parameters",
-                    };
-                    steps.push(Step::good("route", format!("route {number} matches {when}")));
-                    continue;
-                }
-                if let Some(step) = response(number, &route["Definition"]["Destination"]) {
-                    steps.push(step);
-                    break;
-                }
-                steps.push(Step::good("route", format!("route {number} matches")));
-                let path = rewritten(call.path, matches, &route["Definition"]["Destination"]);
-                let call = Call { path: &path, ..*call };
-                return walk_chain(chain, text(route, "NextNode"), &call, share, steps);
+    let nodes = &chain["Nodes"];
+    let chosen = match text(&nodes[node], "Type") {
+        "router" => choose(list(&nodes[node]["Routes"]), call, steps),
+        _ => predict::route(&entry::Route::default()).map(|route| (route, node)),
+    };
+    let Some((route, next)) = chosen else { return Vec::new() };
+    let of_split = |split: &'_ Json| {
+        let share = match item("service-splitter", "Splits", &split["Definition"]) {
+            Some(EntryBody::ServiceSplitter(splitter)) => {
+                splitter.splits.iter().map(predict::share).collect()
             }
-            Vec::new()
-        }
-        "splitter" => {
-            let each = list(&found["Splits"]).iter().filter(|s| s["Weight"].as_f64().unwrap_or(0.0) > 0.0);
-            let each = each.flat_map(|split| {
-                let part = split["Weight"].as_f64().unwrap_or(0.0) / 100.0;
-                walk_chain(chain, text(split, "NextNode"), call, share * part, steps)
-            });
-            each.collect()
-        }
-        _ => {
-            let resolver = &found["Resolver"];
-            let others = list(&resolver["Failover"]["Targets"]).iter().filter_map(Json::as_str);
-            vec![ChainTarget {
+            _ => Vec::new(),
+        };
+        (text(split, "NextNode").to_owned(), split["Weight"].as_f64().unwrap_or(0.0), share)
+    };
+    let branches = match text(&nodes[next], "Type") {
+        "splitter" => list(&nodes[next]["Splits"]).iter().map(of_split).collect(),
+        _ => vec![(next.to_owned(), 100.0, Vec::new())],
+    };
+    let mut targets = Vec::new();
+    for (node, share, splits) in branches.into_iter().filter(|(_, share, _)| *share > 0.0) {
+        let resolver = &nodes[node]["Resolver"];
+        let failover = list(&resolver["Failover"]["Targets"])
+            .iter()
+            .filter_map(Json::as_str)
+            .map(str::to_owned)
+            .collect();
+        match call.request.forwarded(&route, &splits) {
+            Ok(request) => targets.push(ChainTarget {
                 target: text(resolver, "Target").to_owned(),
                 share,
-                failover: others.map(str::to_owned).collect(),
-                path: call.path.to_owned(),
-            }]
+                failover,
+                request,
+            }),
+            Err(refused) => {
+                steps.push(Step::bad(ABOUT, format!("its rewritten path is invalid, so {refused}")));
+            }
         }
     }
+    targets
 }

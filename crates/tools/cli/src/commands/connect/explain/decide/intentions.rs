@@ -1,12 +1,15 @@
 //! Evaluates the intentions of a destination.
 
-use super::conditions::{self, requires_jwt};
 use crate::commands::connect::explain::{
     call::{Call, Service},
-    json::{list, or_default, text},
+    json::{entry, list, or_default, text},
     step::Step,
 };
-use serde_json::Value as Json;
+use entries::intentions::{self, Intention};
+use mesh::predict::{Callee, Fact, Match, Permissions};
+use serde_json::{Value as Json, json};
+use service_config::is_http;
+use std::sync::Arc;
 
 fn first_match<'a>(intentions: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
     let is = |i: &&Json| {
@@ -36,6 +39,13 @@ pub(crate) fn missing_upstream(intentions: &Json, default_allow: bool, call: &Ca
     })
 }
 
+/// Returns a failing step if intentions deny every request of a call, whatever it is.
+pub(crate) fn denial(intentions: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
+    let denies =
+        first_match(intentions, call).map_or(!default_allow, |first| text(first, "Action") == "deny");
+    denies.then(|| intention(intentions, default_allow, "tcp", call))
+}
+
 /// Evaluates the highest-precedence matching intention. `intentions` holds the destination's intentions in precedence order.
 pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, call: &Call<'_>) -> Step {
     let about = "intention";
@@ -61,52 +71,82 @@ pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, 
         service.display_name(call.source.partition)
     };
     let name = format!("{} => {} (precedence {})", side("Source"), side("Destination"), first["Precedence"]);
-    match text(first, "Action") {
-        "deny" => return Step::bad(about, format!("{name} denies it")),
-        "allow" if !requires_jwt(first) => return Step::good(about, format!("{name} allows it")),
-        _ => {}
+    let source = json!({ "Name": "source", "Action": text(first, "Action"), "Permissions": list(&first["Permissions"]) });
+    let entries = Vec::from_iter(
+        entry("service-intentions", json!({ "Sources": [source], "JWT": first["JWT"] })).map(Arc::new),
+    );
+    let Some(intention) = intentions::all(&entries).pop() else {
+        return Step::warning(about, format!("{name} has settings that this command does not know"));
+    };
+    if intention.source.action == "deny" {
+        return Step::bad(about, format!("{name} denies it"));
     }
-    let http = matches!(protocol, "http" | "http2" | "grpc");
-    if !http && (requires_jwt(first) || list(&first["Permissions"]).iter().any(conditions::needs_http)) {
+    if !is_http(protocol) && intention.needs_http() {
         let reason =
             format!("{name} has L7 conditions, but the protocol is {protocol}: all connections are denied");
         return Step::bad(about, reason);
     }
-    let request = if http { format!("{} {}", call.method, call.path) } else { "the connection".to_owned() };
-    let (allowed, reason) = per_request(first, default_allow, &request, call);
+    let (allowed, reason) =
+        per_request(&intention, Callee { is_http: is_http(protocol), port: call.port, default_allow }, call);
     Step::verdict(allowed, about, format!("{name}{reason}"))
 }
 
-/// Returns whether an L7 intention allows a request, and an explanation that also lists the permissions that could change the result. The
-/// request is assumed to have no headers, except for any required JWT.
-fn per_request(intention: &Json, default_allow: bool, request: &str, call: &Call<'_>) -> (bool, String) {
-    let with_jwt = |required: bool| if required { " with a valid JWT" } else { "" };
-    let permissions = list(&intention["Permissions"]);
-    if permissions.is_empty() {
-        return (true, format!(" allows it{}", with_jwt(true)));
+/// Says what a permission that may match depends on.
+fn condition(found: &Match) -> String {
+    let name = |fact: &Fact| match fact {
+        Fact::ClientAddress => "-client-ip",
+        Fact::Host => "-host",
+        Fact::Port => "-port",
+        Fact::SourceAddress => "-source-ip",
+        Fact::Token => "the JWT",
+        Fact::Headers => "the headers",
+        Fact::Query | Fact::Path => "the path",
+    };
+    match Vec::from_iter(&found.depends_on)[..] {
+        [Fact::Headers] => "if the headers match".to_owned(),
+        [Fact::Token] if !found.holds => "if the JWT matches".to_owned(),
+        _ => format!("depending on {}", Vec::from_iter(found.depends_on.iter().map(name)).join(", ")),
     }
+}
+
+/// Returns whether an intention allows a request, and an explanation that also lists the permissions that could change the result. The
+/// request is assumed to have no other headers than the given ones, except for any required JWT.
+fn per_request(intention: &Intention<'_>, callee: Callee, call: &Call<'_>) -> (bool, String) {
+    let (plan, given) = (Permissions::plan(intention, callee), &intention.source.permissions);
+    let verdict = plan.verdict(call.request);
+    let request = if callee.is_http { call.request.line() } else { "the connection".to_owned() };
+    let with_jwt = |required: bool| if required { " with a valid JWT" } else { "" };
+    let verb = |allow: bool| if allow { "allows" } else { "denies" };
+    if given.is_empty() {
+        return (
+            verdict.allows,
+            format!(" {} it{}", verb(verdict.allows), with_jwt(verdict.token.is_some())),
+        );
+    }
+    let certain =
+        verdict.certain.map(|permission| (permission, Match { holds: true, depends_on: Default::default() }));
     let mut others = String::new();
-    for (permission, number) in permissions.iter().zip(1..) {
-        let Some(undetermined) = conditions::undetermined(permission, call) else { continue };
-        let allow = text(permission, "Action") == "allow";
-        let action = format!("permission {number} {}", if allow { "allows" } else { "denies" });
-        let headers = list(&permission["HTTP"]["Header"]);
-        if !undetermined.is_empty() {
-            others += &format!("; {action} it depending on {}", undetermined.join(", "));
-        } else if !headers.iter().all(|h| h["Invert"] == true && (!allow || h["Present"] == true)) {
-            others += &format!("; {action} it if the headers match");
-        } else if !allow && default_allow && requires_jwt(permission) {
-            others += &format!("; {action} it if the JWT matches");
-        } else {
-            let jwt = with_jwt(allow && (requires_jwt(intention) || requires_jwt(permission)));
-            let bare = if headers.is_empty() { "" } else { " without headers" };
+    for (permission, found) in verdict.open.iter().chain(&certain) {
+        let (allow, own) = (permission.allow, &given[permission.index]);
+        // The plan denies the requests that lack the JWT of a permission that allows.
+        if allow != (own.action == "allow") {
+            continue;
+        }
+        let action = format!("permission {} {}", permission.index + 1, verb(allow));
+        if found.holds_as_given() {
+            let jwt = with_jwt(
+                allow
+                    && (verdict.token.is_some()
+                        || own.jwt.as_ref().is_some_and(|jwt| !jwt.providers.is_empty())),
+            );
+            let bare = if found.is(true) { "" } else { " without headers" };
             return (allow, format!(", {action} {request}{bare}{jwt}{others}"));
         }
+        others += &format!("; {action} it {}", condition(found));
     }
-    let action = if default_allow { "allows" } else { "denies" };
-    let jwt = with_jwt(default_allow && requires_jwt(intention));
+    let (action, jwt) = (verb(verdict.allows), with_jwt(verdict.allows && verdict.token.is_some()));
     (
-        default_allow,
+        verdict.allows,
         format!(": no permission matches {request}, and the default policy {action} it{jwt}{others}"),
     )
 }

@@ -1,8 +1,8 @@
 //! Turns API responses into findings. Does no I/O.
 
 pub(super) mod chain;
-mod conditions;
 pub(super) mod dry_run;
+pub(super) mod filters;
 pub(super) mod intentions;
 pub(super) mod peers;
 pub(super) mod proxies;

@@ -16,7 +16,7 @@ pub(crate) fn choose<'c, E>(
     end: &ChainTarget,
     call: &Call<'_>,
     inspect: impl Fn(&Json) -> Result<Vec<Step>, E>,
-) -> Result<(Vec<Step>, Service<'c>), E> {
+) -> Result<(Vec<Step>, &'c Json), E> {
     // Calls from a peer get no failover, because the mesh gateway that receives them does not fail over.
     let failover = end.failover.iter().filter(|_| call.source.peer.is_empty());
     let targets: Vec<&Json> =
@@ -48,10 +48,10 @@ pub(crate) fn choose<'c, E>(
             steps.push(Step::good("failover", format!("next: {}", rest.join("; "))));
         }
         skipped.extend(steps);
-        return Ok((skipped, peers::of_target(target)));
+        return Ok((skipped, target));
     }
     primary.extend(skipped.into_iter().skip(1));
-    Ok((primary, peers::of_target(targets[0])))
+    Ok((primary, targets[0]))
 }
 
 pub(crate) fn name(target: &Json, call: &Call<'_>) -> String {
@@ -87,6 +87,32 @@ pub(crate) fn instances(rows: &[Json], target_name: &str) -> Step {
         (0, _) => Step::bad("instances", format!("{target_name} has no instance in the mesh")),
         (all, 0) => Step::bad("instances", format!("none of {all} instances of {target_name} is healthy")),
         (all, up) => Step::good("instances", format!("{target_name}: {up} of {all} healthy")),
+    }
+}
+
+/// Checks the last hop to a target whose mesh instances are terminating gateways. `outside` are the service's own instances.
+pub(crate) fn behind_gateway(target: &Json, outside: &[Json], target_name: &str) -> Option<Step> {
+    if target["External"] == true {
+        return Some(Step::bad(
+            "gateway",
+            format!("the terminating gateway of {target_name} has no route for its ExternalSNI"),
+        ));
+    }
+    let why = format!(
+        "none of {} instances of {target_name} behind its terminating gateway is healthy",
+        outside.len()
+    );
+    (!outside.is_empty() && healthy(outside) == 0).then(|| Step::bad("instances", why))
+}
+
+/// Checks the mesh gateways `rows` of `place`, which the request passes. Says nothing if one is healthy.
+pub(crate) fn mesh_gateways(rows: &[Json], place: &str) -> Option<Step> {
+    match (rows.len(), healthy(rows)) {
+        (0, _) => {
+            Some(Step::warning("gateway", format!("{place} has no mesh gateway that the token can read")))
+        }
+        (all, 0) => Some(Step::bad("gateway", format!("none of {all} mesh gateways of {place} is healthy"))),
+        _ => None,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds the peering routes from the agent's responses, and determines which queries to run. Does no I/O.
 
 use super::model::SERVICES_MAX;
-use crate::table::{Export, HostPort, Peering, Target};
+use crate::fallback::table::{Export, HostPort, Peering, Target};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A query for cluster peering.

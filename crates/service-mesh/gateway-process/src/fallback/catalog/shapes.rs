@@ -3,7 +3,7 @@
 pub(super) mod peering;
 
 use super::model::{AgentSelf, Resolver, Subset};
-use crate::table::{HostPort, RemoteGateway, Server};
+use crate::fallback::table::{HostPort, RemoteGateway, Server};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Builds a [`RoutingInputs`] from the agent's responses, and determines which queries to run. Does no I/O.
 
 use super::peers::{PeerRead, PeerResponse, Peers};
-use crate::table::{Endpoints, HostPort, RemoteGateway, RoutingInputs, Server};
+use crate::fallback::table::{Endpoints, HostPort, RemoteGateway, RoutingInputs, Server};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of services whose endpoints are watched. Further services, in name order, get no routes.

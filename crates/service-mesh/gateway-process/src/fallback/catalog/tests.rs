@@ -3,7 +3,7 @@
 mod peering;
 
 use super::*;
-use crate::table::tests::{find, handler, lead};
+use crate::fallback::table::tests::{find, handler, lead};
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,

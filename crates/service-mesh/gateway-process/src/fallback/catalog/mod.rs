@@ -9,8 +9,8 @@ mod shapes;
 mod watch;
 
 use crate::{
+    fallback::table::{HostPort, Table},
     metrics::Metrics,
-    table::{HostPort, Table},
 };
 use bytes::Bytes;
 use model::{Model, Read, Update};
@@ -83,7 +83,7 @@ pub struct CatalogWatcher {
 }
 
 impl CatalogWatcher {
-    /// Creates a watcher, whose tasks stop when it is dropped. See [`crate::table::RoutingInputs`] for `expose_servers` and `own`.
+    /// Creates a watcher, whose tasks stop when it is dropped. See [`crate::fallback::table::RoutingInputs`] for `expose_servers` and `own`.
     pub(crate) fn new(
         api: Arc<dyn AgentApi>,
         metrics: Arc<Metrics>,

@@ -2,13 +2,13 @@
 
 use super::{Row, decode, services};
 use crate::{
-    catalog::peers::{PeerRead, PeerResponse},
-    table::{HostPort, Target},
+    fallback::catalog::peers::{PeerRead, PeerResponse},
+    fallback::table::{HostPort, Target},
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub(in crate::catalog) fn answer(read: &PeerRead, body: &[u8]) -> Result<PeerResponse, String> {
+pub(in crate::fallback::catalog) fn answer(read: &PeerRead, body: &[u8]) -> Result<PeerResponse, String> {
     Ok(match read {
         PeerRead::Mesh => {
             let entries: Vec<Value> = decode(body)?;
