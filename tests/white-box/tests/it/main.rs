@@ -5,6 +5,7 @@ mod formats;
 mod golden_config;
 mod grpc_status;
 mod mesh_resources;
+mod meshes;
 mod partition_gossip;
 mod peering;
 mod rate_limits;
