@@ -277,10 +277,15 @@ def retries_and_timeouts_of_a_service(dc: Datacenter) -> None:
     assert ask(port, "/never").status == 504
 
 
-@case(envoy=("s1", "s2"))
+# The API refuses this entry, but an earlier release or the bootstrap may have stored it.
+NO_FUNCTION = """config_entries { bootstrap = [{
+  Kind = "service-defaults", Name = "s2", Protocol = "http"
+  EnvoyExtensions = [{ Name = "builtin/aws/lambda", Arguments = { ARN = "no function" } }]
+}] }"""
+
+
+@case(more=NO_FUNCTION, envoy=("s1", "s2"))
 def an_extension_that_cannot_work_is_left_out(dc: Datacenter) -> None:
-    extension = {"Name": "builtin/aws/lambda", "Arguments": {"ARN": "no function"}}
-    dc.entry("service-defaults", "s2", Protocol="http", EnvoyExtensions=[extension])
     port = free_port()
     dc.service("s2")
     dc.service("s1", upstream("s2", port))

@@ -55,6 +55,7 @@ pub(crate) async fn compare(
         groups: groups.into_values().collect(),
         changed_intentions: versions[0].intentions.changed(&versions[1].intentions),
         has_same_modes: callers[0].implicit == callers[1].implicit,
+        has_same_normalization: versions[0].normalizations() == versions[1].normalizations(),
         budget: Budget::default(),
     };
 
@@ -83,6 +84,7 @@ struct Comparison<'a> {
     groups: Vec<BTreeSet<&'a ServiceId>>,
     changed_intentions: BTreeSet<&'a ServiceId>,
     has_same_modes: bool,
+    has_same_normalization: bool,
     budget: Budget,
 }
 
@@ -93,7 +95,9 @@ impl Comparison<'_> {
     }
 
     fn is_unchanged(&self, [before, after]: [&[Rule]; 2]) -> bool {
-        before == after && table::services(before).all(|service| self.has_same_access(service))
+        self.has_same_normalization
+            && before == after
+            && table::services(before).all(|service| self.has_same_access(service))
     }
 
     async fn gateway(&self, gateway: &ServiceId, calls: &mut Vec<Call>) -> Result<(), TooLarge> {

@@ -347,6 +347,20 @@ fn a_rewrite_with_a_regular_expression_is_followed_for_an_exact_path() {
 }
 
 #[test]
+fn a_change_of_normalization_alone_changes_calls() {
+    let rules = json!([{ "Action": "deny", "HTTP": { "PathPrefix": "/admin" } }, { "Action": "allow", "HTTP": { "PathPrefix": "/" } }]);
+    let stored = cluster(&[
+        intention("web", "api", rules),
+        router(json!({ "PathPrefix": "/v1" }), json!({ "PrefixRewrite": "/" })),
+    ]);
+    let merging = json!({ "Kind": "mesh", "HTTP": { "Incoming": { "RequestNormalization": { "MergeSlashes": true } } } });
+    assert_eq!(
+        calls(&stored, &[entries::read(&merging).unwrap().into()]),
+        ["{Denied} web>api /v1/admin*: api Denied"]
+    );
+}
+
+#[test]
 fn an_external_sni_hides_a_service_from_its_terminating_gateway() {
     let mut stored =
         cluster(&[entry("terminating-gateway", "egress", json!({ "Services": [{ "Name": "bank" }] }))]);

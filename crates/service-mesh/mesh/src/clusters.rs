@@ -223,7 +223,11 @@ impl Clusters<'_> {
         {
             return;
         }
-        let found = self.endpoints(target, &Preference::new(target.locality.as_ref(), &self.inputs.locality));
+        let mut found =
+            self.endpoints(target, &Preference::new(target.locality.as_ref(), &self.inputs.locality));
+        if cluster.name.starts_with(FAILOVER_PREFIX) && self.has_failed_behind_gateways(target) {
+            found.iter_mut().flatten().for_each(|endpoint| endpoint.healthy = false);
+        }
         let is_far = target.datacenter != self.agent.datacenter
             || target.tenancy.partition() != self.tenancy.partition();
         let is_tunneled = is_far && matches!(target.mesh_gateway.as_str(), "local" | "remote");
@@ -273,6 +277,25 @@ impl Clusters<'_> {
         let datacenter = Some(&target.datacenter).filter(|name| **name != self.agent.datacenter);
         let query = health(&target.tenancy, &target.service, ServiceLookup::Connect);
         self.inputs.instances(datacenter, query, &target.instances.filter)
+    }
+
+    /// Whether only terminating gateways lead to a target, and none of its instances is healthy. The gateways' own checks do not show that.
+    /// No instance at all does not count, because the token may be unable to read them.
+    fn has_failed_behind_gateways(&self, target: &Target) -> bool {
+        let is_gateway = |row: &CheckServiceNode| row.service.kind == ServiceKind::TerminatingGateway;
+        let Some(found) = self.rows(target) else { return false };
+        if !matches!(&*found, QueryResult::ServiceHealth(rows) if !rows.is_empty() && rows.iter().all(is_gateway))
+        {
+            return false;
+        }
+        let datacenter = Some(&target.datacenter).filter(|name| **name != self.agent.datacenter);
+        let query = health(&target.tenancy, &target.service, ServiceLookup::Plain);
+        let outside = self.inputs.read_in(datacenter, query, &target.instances.filter);
+        let Some(QueryResult::ServiceHealth(rows)) = outside.as_deref() else { return false };
+        !rows.is_empty()
+            && !endpoints::of_rows(rows, AddressScope::Lan, target.instances.only_passing)
+                .iter()
+                .any(|one| one.healthy)
     }
 
     /// Returns the loaded instances of the chain's targets in the local datacenter.

@@ -8,6 +8,7 @@ mod built_in;
 mod filters;
 mod inspect;
 
+pub(crate) use authorizer::CLUSTER as LOCAL_AUTHORIZER;
 pub(crate) use filters::ExtensionContext;
 pub use inspect::{Effect, Extended, check_extensions, extensions, extensions_of, ineffective_extensions};
 

@@ -7,11 +7,15 @@
 //! After a NACK, the proxy keeps its previous resource. If that resource has different access rules, the proxy gets a stricter fallback:
 //! see `nack_fallback`.
 //!
+//! Envoy serves one more request on each connection of a replaced listener, which fails if the cluster of its authorizer is gone. Such a
+//! cluster is therefore not removed while the stream lasts.
+//!
 //! A peer's roots are untrusted input, and invalid roots make a proxy reject every listener that uses them. Peer roots are therefore sent
 //! in a response of their own, and replaced after a NACK.
 
 use crate::{
     clusters::FAILOVER_PREFIX,
+    extensions::LOCAL_AUTHORIZER,
     kind::Kind,
     nack_fallback,
     peers::SECRET_PREFIX,
@@ -111,6 +115,8 @@ pub struct Session {
     channels: BTreeMap<Kind, Box<Channel>>,
     /// The endpoints of clusters that were sent to the proxy and not yet removed.
     endpoints: HashMap<Str, Arc<Resource>>,
+    /// The clusters of the mesh services that have been authorizers.
+    authorizers: HashSet<String>,
     responses: u32,
     /// Incremented whenever the resources change.
     generation: u64,
@@ -253,6 +259,8 @@ impl Session {
 
     /// Returns the next response that moves the proxy towards `resources`. Call it repeatedly until it returns `None`.
     pub fn next(&mut self, resources: &Resources) -> Option<Response> {
+        self.authorizers
+            .extend(resources.extensions().authorizer_services().into_iter().map(|service| service.cluster));
         // Make before break: send updates in dependency order, and remove clusters last.
         for kind in Kind::ALL {
             if let Some(response) = self.send(resources, kind, kind != Kind::Cluster) {
@@ -333,7 +341,14 @@ impl Session {
                 });
                 changed.extend(last);
             }
-            let gone = |name: &&Str| resources.get(kind, name).is_none();
+            let is_kept = |name: &str| {
+                let member = name.strip_prefix(FAILOVER_PREFIX).and_then(|rest| rest.split_once('~'));
+                name.starts_with(LOCAL_AUTHORIZER)
+                    || self.authorizers.contains(member.map_or(name, |(_, aggregate)| aggregate))
+            };
+            let gone = |name: &&Str| {
+                resources.get(kind, name).is_none() && !(kind == Kind::Cluster && is_kept(name))
+            };
             let mut removed: Vec<Str> = match kind.is_complete() && removes {
                 true => channel.has.keys().filter(gone).cloned().collect(),
                 false => Vec::new(),

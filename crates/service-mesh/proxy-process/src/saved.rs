@@ -76,10 +76,10 @@ impl Saved {
         if let Some(expires) = restored {
             self.outlast(plans, agent, expires).await;
         }
-        let mut is_failing = false;
+        let mut last_failure = None;
         loop {
             if let Err(error) = self.save(plans).await
-                && !std::mem::replace(&mut is_failing, true)
+                && last_failure.replace(error.kind()) != Some(error.kind())
             {
                 tracing::warn!(%error, "cannot save the configuration, so a restart needs the servers");
             }

@@ -11,7 +11,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
 };
-use types::{Str, Tenancy, entry::ConfigEntry};
+use types::{
+    Str, Tenancy,
+    entry::{ConfigEntry, EntryBody, RequestNormalization},
+};
 
 pub(super) struct Version<'a> {
     pub(super) cluster: &'a Cluster,
@@ -68,6 +71,18 @@ impl<'a> Version<'a> {
             .entry(service.clone())
             .or_insert_with(describe)
             .clone()
+    }
+
+    /// The request normalization of each partition that sets one.
+    pub(super) fn normalizations(&self) -> BTreeMap<&str, &RequestNormalization> {
+        let each = self.entries.iter().filter_map(|entry| {
+            let EntryBody::Mesh(mesh) = &entry.body else { return None };
+            Some((
+                entry.tenancy.partition(),
+                mesh.http.as_ref()?.incoming.as_ref()?.request_normalization.as_ref()?,
+            ))
+        });
+        each.collect()
     }
 
     pub(super) fn gateways_to(&self, service: &ServiceId) -> BTreeSet<&ServiceId> {

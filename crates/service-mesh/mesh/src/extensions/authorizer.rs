@@ -21,7 +21,7 @@ use serde_json::{Value as Json, json};
 use types::record::ServiceKind;
 
 /// The cluster name of the first local authorizer. Later ones get a numeric suffix.
-pub(super) const CLUSTER: &str = "local_ext_authz";
+pub(crate) const CLUSTER: &str = "local_ext_authz";
 
 pub(super) fn read(
     args: &Settings,

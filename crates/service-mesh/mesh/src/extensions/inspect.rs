@@ -44,6 +44,31 @@ fn change(extension: &EnvoyExtension, tenancy: &Tenancy) -> Result<Change, Strin
     }
 }
 
+/// Checks the arguments that a proxy's configuration tolerates in a stored entry.
+fn check_ignored(extension: &EnvoyExtension) -> Result<(), String> {
+    let args = Settings::new(extension.arguments.as_ref());
+    let is_given = |of: &Settings, key| of.get(key).is_some_and(|value| !value.is_null() && value != "");
+    let config = args.inner("Config").unwrap_or_default();
+    if config.number("StatusOnError").is_some_and(|status| !(100..600).contains(&status)) {
+        return Err("StatusOnError is not an HTTP status".to_owned());
+    }
+    let targets = ["GrpcService", "HttpService"].map(|key| config.inner(key)?.inner("Target"));
+    if targets.iter().flatten().any(|target| is_given(target, "Timeout") && target.nanos("Timeout").is_none())
+    {
+        return Err("Target.Timeout is not a duration, such as \"1s\"".to_owned());
+    }
+    args.list("Patches").iter().map(|one| Settings::of(Some(one.clone()))).try_for_each(|patch| {
+        let filter = patch.inner("ResourceFilter").unwrap_or_default();
+        if patch.text("Op") == "remove" && is_given(&patch, "Value") {
+            Err("Patches: Op \"remove\" takes no Value".to_owned())
+        } else if filter.text("TrafficDirection") == "inbound" && !filter.list("Services").is_empty() {
+            Err("Patches: Services needs the TrafficDirection \"outbound\"".to_owned())
+        } else {
+            Ok(())
+        }
+    })
+}
+
 /// Checks the arguments of the extensions of an entry that is about to be written.
 ///
 /// # Errors
@@ -51,7 +76,7 @@ fn change(extension: &EnvoyExtension, tenancy: &Tenancy) -> Result<Change, Strin
 pub fn check_extensions(entry: &ConfigEntry) -> Result<(), Refusal> {
     extensions_of(entry).iter().enumerate().try_for_each(|(i, one)| {
         let refuse = |why| format!("invalid EnvoyExtensions[{i}][{}]: {why}", one.name).into();
-        change(one, &entry.tenancy).map(drop).map_err(refuse)
+        change(one, &entry.tenancy).and_then(|_| check_ignored(one)).map_err(refuse)
     })
 }
 
@@ -159,7 +184,26 @@ mod tests {
     #[test]
     fn an_extension_that_no_proxy_can_apply_is_refused() {
         assert_eq!(check_extensions(&authorizer("api-gateway", "localhost:1")), Ok(()));
+        let asks = |timeout, status| {
+            let service = json!({ "Target": { "URI": "localhost:1", "Timeout": timeout } });
+            entry("ext-authz", json!({ "Config": { "HttpService": service, "StatusOnError": status } }))
+        };
+        let patches = |op, direction| {
+            let filter = json!({ "ResourceType": "cluster", "TrafficDirection": direction, "Services": [{ "Name": "db" }] });
+            entry(
+                "property-override",
+                json!({ "Patches": [{ "Op": op, "Path": "/respect_dns_ttl", "Value": true, "ResourceFilter": filter }] }),
+            )
+        };
+        assert_eq!(
+            [asks("2s", 503), patches("add", "outbound")].each_ref().map(check_extensions),
+            [Ok(()), Ok(())]
+        );
         for (entry, field) in [
+            (asks("soon", 503), "Timeout"),
+            (asks("2s", 999), "StatusOnError"),
+            (patches("remove", "outbound"), "Value"),
+            (patches("add", "inbound"), "Services"),
             (authorizer("", "opa.example:1"), "Target.URI"),
             (authorizer("api-gateway", "opa.example:1"), "Target.URI"),
             (authorizer("sidecar", "localhost:1"), "ProxyType"),

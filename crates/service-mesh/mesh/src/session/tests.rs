@@ -87,6 +87,13 @@ fn a_proxy_starts_as_envoy_does() {
 }
 
 #[test]
+fn the_cluster_of_an_authorizer_outlives_its_listener() {
+    let mut session = settled(&resources(&[("a", 1), ("b", 1), (LOCAL_AUTHORIZER, 1)], 1));
+    session.changed();
+    assert_eq!(next(&mut session, &resources(&[("a", 1)], 1)).unwrap().1, "Cluster  -b");
+}
+
+#[test]
 fn failover_targets_are_warm_before_their_aggregate_replaces_a_cluster() {
     let mut session = settled(&resources(&[("a", 1), ("b", 1)], 1));
     let found = resources(&[("a", 2), ("b", 1), ("failover-target~0~a", 1)], 1);

@@ -68,9 +68,10 @@ impl File {
         Ok(Self(directory.join(format!("{:x}.{EXTENSION}", Sha256::digest(proxy)))))
     }
 
-    /// Returns `None` if there is no file, or its certificate has expired.
+    /// Returns `None` if there is no file, or its certificate has expired. A file that cannot be written is an error, because an earlier
+    /// process could not have removed it when it became outdated.
     pub(super) fn read(&self, now: i64) -> io::Result<Option<Content>> {
-        let mut file = match fs::File::open(&self.0) {
+        let mut file = match fs::File::options().read(true).write(true).open(&self.0) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => BufReader::new(opened?),
         };
@@ -90,8 +91,10 @@ impl File {
             disk::replace(&self.0, &bytes, 0o600)
         });
         if !matches!(written, Some(Ok(()))) {
-            fs::remove_file(&self.0)
-                .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
+            fs::remove_file(&self.0).or_else(|error| match error.kind() {
+                ErrorKind::NotFound => Ok(()),
+                _ => fs::File::options().write(true).truncate(true).open(&self.0).map(drop),
+            })?;
         }
         written.unwrap_or(Ok(()))
     }

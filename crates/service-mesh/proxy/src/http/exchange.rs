@@ -215,6 +215,12 @@ impl Exchange {
         all.into_iter().min_by_key(|(at, _)| *at).unwrap_or(all[0])
     }
 
+    /// Whether the whole request has waited for nine tenths of its timeout.
+    pub(super) fn is_nearly_expired(&self) -> bool {
+        let (now, state) = (self.shared().common.now(), self.state.lock());
+        state.received.is_some_and(|received| now.saturating_sub(received) >= state.timeout / 10 * 9)
+    }
+
     /// Returns the deadline of a response in progress, and marks the response as aborted if it has passed.
     pub(super) fn response_deadline(&self, now: Duration) -> Duration {
         if self.state.lock().status.is_none() {

@@ -42,6 +42,21 @@ enum AttemptError {
     TimedOut(Timeout),
 }
 
+/// An attempt in progress. A caller with the same timeout gives up just before this proxy would, which must count against the endpoint too.
+struct Attempt<'c, 'a> {
+    call: &'c mut Call<'a>,
+    /// `None` once the attempt has a result.
+    waiting: Option<&'c Exchange>,
+}
+
+impl Drop for Attempt<'_, '_> {
+    fn drop(&mut self) {
+        if self.waiting.is_some_and(Exchange::is_nearly_expired) {
+            self.call.timed_out();
+        }
+    }
+}
+
 fn milliseconds(time: Duration) -> u64 {
     time.as_millis().try_into().unwrap_or(u64::MAX)
 }
@@ -86,11 +101,14 @@ pub(super) async fn forward(
     call.earlier = snapshot;
     let (mut retries, mut try_start, mut retrying) = (0, start, None);
     let result = loop {
+        let mut attempt = Attempt { call: &mut call, waiting: Some(exchange) };
         let result = tokio::select! {
             biased;
-            response = call.send(head, &body) => response.map_err(AttemptError::Failed),
+            response = attempt.call.send(head, &body) => response.map_err(AttemptError::Failed),
             timeout = exchange.expired(per_try.map(|limit| (try_start, limit))) => Err(AttemptError::TimedOut(timeout)),
         };
+        attempt.waiting = None;
+        drop(attempt);
         let outcome = match &result {
             Ok(response) => Some(Outcome::Response(response.head.status, &response.head.headers)),
             Err(AttemptError::Failed(failure)) => failure.outcome(),

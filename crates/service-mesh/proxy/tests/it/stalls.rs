@@ -64,3 +64,26 @@ async fn an_upload_that_times_out_at_a_unix_socket_ends_with_a_reset() {
     // A graceful close would have produced `BrokenPipe` instead.
     assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
 }
+
+#[tokio::test]
+async fn a_request_that_is_abandoned_just_before_its_timeout_counts_against_the_endpoint() {
+    for (seconds, is_ejected) in [(500, false), (950, true)] {
+        let rig = Rig::new();
+        let application = rig.listen("app");
+        let limit = Duration::from_secs(1000);
+        let chain =
+            forwarding(json!({ "to": { "Cluster": "app" }, "timeout": limit, "idle_timeout": limit }));
+        let cluster = rig.cluster("app", json!({ "ejection": { "failures": 1, "max_percent": 100 } }));
+        rig.apply(json!([cluster, rig.listener("in", json!([chain]))])).await;
+        let mut client = rig.connect("in").await;
+        client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+        let (mut served, _) = application.accept().await.unwrap();
+        served.read_u8().await.unwrap();
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        tokio::time::resume();
+        drop(client);
+        timeout(TIMEOUT, served.read_to_end(&mut Vec::new())).await.unwrap().unwrap();
+        assert_eq!(rig.proxy.hosts()[0].ejected, is_ejected);
+    }
+}

@@ -52,7 +52,7 @@ impl Site {
         (self.ip(100), PROXY_PORT).into()
     }
 
-    fn target(self) -> Value {
+    pub fn target(self) -> Value {
         match self {
             Self::Home => json!({ "Service": "api" }),
             Self::Datacenter => json!({ "Service": "api", "Datacenter": "dc2" }),

@@ -11,7 +11,7 @@ use config_plan::{Cluster, Permissions, Proposal};
 use connect_ca::{RootParams, SpiffeId, default_config, first_ca};
 use mesh::{AgentContext, Input, InputSource, InputValue, Proxy, ProxyKind, configure};
 use peering::{Exporter, Importer, Outgoing, Update, limits::MESSAGE_BYTES_MAX, message::Kind, token::Token};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
@@ -350,6 +350,21 @@ pub fn check_change(mesh: &Mesh, writes: Writes) -> Result<Vec<String>> {
     Ok(violations)
 }
 
+/// Checks that calls fail over from a service whose terminating gateways are healthy, but whose instance is not.
+fn lose_the_external_service(mut model: Model<'_>) -> Result<Vec<String>> {
+    let failover = json!({ "*": { "Targets": [model.mesh.far[0].target()] } });
+    model.write(
+        Site::Home,
+        &[json!({ "Kind": "service-resolver", "Name": "billing", "Failover": failover })],
+    )?;
+    let check = json!({ "CheckID": "alive", "Name": "alive", "Status": "critical" });
+    model.register(Site::Home, &json!({ "Node": "outside", "Address": "billing.test", "Check": check }))?;
+    let network = Network { down: BILLING.into(), ..model.network()? };
+    let probes = model.mesh.probes.iter().filter(|probe| probe.path == "/billing");
+    let failed = probes.filter(|probe| network.outcomes(probe).contains(&Outcome::Failed));
+    Ok(failed.map(|probe| format!("without the external service, {probe:?} does not fail over")).collect())
+}
+
 /// Checks the change, and that calls succeed after each single fault.
 pub fn check(mesh: &Mesh, writes: Writes) -> Result<Vec<String>> {
     let (model, mut violations) = (Model::new(mesh)?, check_change(mesh, writes)?);
@@ -374,6 +389,7 @@ pub fn check(mesh: &Mesh, writes: Writes) -> Result<Vec<String>> {
             &format!("with {} in maintenance", part.name),
         ));
     }
+    violations.extend(lose_the_external_service(model)?);
     network.down = mesh.parts.iter().filter(|part| part.site == mesh.far[0]).map(|part| part.ip).collect();
     let backed = mesh
         .probes

@@ -25,7 +25,8 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
             let from_primary = proposals.iter().all(|proposal| proposal.entry.kind().is_shared());
             stored = request::Stored::new(&cluster::entries(ctx, &proposals, from_primary).await?.entries);
         }
-        let expected = Vec::from_iter(proposals.iter().map(|one| match ctx.params.has("cas") {
+        let is_checked = ctx.flag("cas")?;
+        let expected = Vec::from_iter(proposals.iter().map(|one| match is_checked {
             true => Some(one.entry.index.modify),
             false => stored.of(&one.entry).filter(|_| keeps_fields(one)).map(|old| old.index.modify),
         }));

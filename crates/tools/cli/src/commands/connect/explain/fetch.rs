@@ -314,7 +314,12 @@ fn inspect(client: &Client, chain: &Json, target: &Json, call: &Call<'_>) -> Res
     let found = rows("/v1/health/connect/")?;
     let is_gateway = |row: &Json| text(&row["Service"], "Kind") == "terminating-gateway";
     if !list(&found).is_empty() && list(&found).iter().all(is_gateway) {
-        steps.extend(targets::behind_gateway(target, list(&rows("/v1/health/service/")?), &target_name));
+        steps.extend(targets::behind_gateway(
+            chain,
+            target,
+            list(&rows("/v1/health/service/")?),
+            &target_name,
+        ));
     }
     steps.push(targets::instances(list(&found), &target_name));
     Ok(steps)

@@ -91,7 +91,12 @@ pub(crate) fn instances(rows: &[Json], target_name: &str) -> Step {
 }
 
 /// Checks the last hop to a target whose mesh instances are terminating gateways. `outside` are the service's own instances.
-pub(crate) fn behind_gateway(target: &Json, outside: &[Json], target_name: &str) -> Option<Step> {
+pub(crate) fn behind_gateway(
+    chain: &Json,
+    target: &Json,
+    outside: &[Json],
+    target_name: &str,
+) -> Option<Step> {
     if target["External"] == true {
         return Some(Step::bad(
             "gateway",
@@ -102,7 +107,18 @@ pub(crate) fn behind_gateway(target: &Json, outside: &[Json], target_name: &str)
         "none of {} instances of {target_name} behind its terminating gateway is healthy",
         outside.len()
     );
-    (!outside.is_empty() && healthy(outside) == 0).then(|| Step::bad("instances", why))
+    let has_failover = |node: &Json| {
+        let (resolver, id) = (&node["Resolver"], &target["ID"]);
+        let others = list(&resolver["Failover"]["Targets"]);
+        !others.is_empty() && (resolver["Target"] == *id || others.contains(id))
+    };
+    if outside.is_empty() || healthy(outside) > 0 {
+        None
+    } else if chain["Nodes"].as_object().is_some_and(|nodes| nodes.values().any(has_failover)) {
+        Some(Step::bad("instances", why))
+    } else {
+        Some(Step::warning("instances", format!("{why}, so the gateway tries unhealthy ones")))
+    }
 }
 
 /// Checks the mesh gateways `rows` of `place`, which the request passes. Says nothing if one is healthy.
