@@ -90,9 +90,15 @@ function writable(entry) {
 export const toText = (entry) =>
   JSON.stringify(writable(entry), (_, value) => (value === null && VERBOSE_KINDS.includes(entry.Kind) ? undefined : value), 2);
 
-/** @param {string} text @returns {{ entry: Entry, reference: Reference }} */
+/** Reads one entry, or a list of them. @param {string} text */
 export function fromText(text) {
-  const entry = parseExactly(text.trim());
+  const all = [parseExactly(text.trim())].flat();
+  if (!all.length) throw new Error('The list has no entry.');
+  return all.map(identify);
+}
+
+/** @param {any} entry @returns {{ entry: Entry, reference: Reference }} */
+function identify(entry) {
   // Look fields up case-insensitively, as the servers do.
   const field = (/** @type {string} */ name) => String(Object.entries(entry ?? {}).find(([key]) => key.toLowerCase() === name)?.[1] ?? '');
   const Kind = field('kind');
@@ -139,4 +145,25 @@ export async function store(reference, loaded, next) {
   // Compare the content: a gateway's or route's index also rises when a related entry affects its status.
   const unchanged = now && loaded && toText(now) === toText(loaded);
   return unchanged && (await attempt(now)) ? null : { now };
+}
+
+/** @typedef {{ reference: Reference, next: Entry }} Written */
+
+/** The request for several entries. @param {Written[]} all @param {number[]} [indexes] the expected `ModifyIndex` of each */
+function together(all, indexes) {
+  const Entries = all.map(({ reference, next }, at) => {
+    const fields = Object.entries(next).filter(([key]) => !/^(namespace|modify_?index)$/i.test(key));
+    return { ...Object.fromEntries(fields), Namespace: reference.Namespace, ModifyIndex: indexes?.[at] };
+  });
+  const local = all.find(({ reference }) => LOCAL_KINDS.includes(reference.Kind));
+  return { params: { ...home((local ?? all[0]).reference), ns: 'default' }, body: { Entries } };
+}
+
+/** @param {Written[]} all @returns {Promise<import('./pages/config-plan.js').Plan>} */
+export const planAll = async (all) => parseExactly(await (await ask('config-plan', { method: 'POST', ...together(all) })).text());
+
+/** Writes all entries or none. @param {Written[]} all @param {number[]} indexes the expected `ModifyIndex` of each */
+export async function storeAll(all, indexes) {
+  const { params, body } = together(all, indexes);
+  await ask('config-txn', { method: 'PUT', params: { ...params, cas: 'true' }, body });
 }

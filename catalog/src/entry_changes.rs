@@ -13,6 +13,11 @@ use types::{
 };
 
 impl Store {
+    /// Whether the stored entries already are as `changes` would leave them, at the expected indexes.
+    pub fn has_entry_changes(&self, changes: &[EntryChange]) -> bool {
+        self.transition(changes).is_ok_and(|transition| transition.is_empty())
+    }
+
     /// Checks the expected indexes, and returns the effect of those changes that have one.
     pub(crate) fn transition(&self, changes: &[EntryChange]) -> Result<Transition<'_>, Str> {
         let (mut seen, mut effective) = (BTreeSet::new(), Vec::new());

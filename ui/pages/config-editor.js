@@ -5,7 +5,7 @@ import { encode, go, href, link } from '../address.js';
 import { Failure } from '../api.js';
 import { h, overtaken, replace, trouble } from '../dom.js';
 import { editor } from '../editor.js';
-import { KINDS, addressOf, fromText, label, load, nameOf, pathOf, plan, store, toText, usualNamespace } from '../entries.js';
+import { KINDS, addressOf, fromText, label, load, nameOf, pathOf, plan, planAll, store, storeAll, toText, usualNamespace } from '../entries.js';
 import { showPlan } from './config-plan.js';
 
 /** @typedef {import('../entries.js').Entry} Entry */
@@ -81,13 +81,45 @@ async function review(change, panel, context) {
   }
 }
 
-/** @param {string} text @param {Reference | null} opened @param {Entry | null} loaded @returns {Change} */
-function toChange(text, opened, loaded) {
-  const { entry, reference } = fromText(text);
-  reference.Namespace ||= opened?.Namespace ?? usualNamespace(reference.Kind);
-  if (opened && label(reference) !== label(opened)) throw new Error('Kind, Name, Namespace and Partition cannot be changed. Create a new entry instead.');
-  if (label(reference) !== label({ ...reference, Partition: '' })) throw new Error(`Choose the partition ${reference.Partition} at the top of the page to create an entry in it.`);
-  return { reference, loaded, next: entry };
+/** Shows the plan of several entries, and offers to save them in one write. @param {(Change & { next: Entry })[]} all @param {HTMLElement} panel */
+async function reviewAll(all, panel) {
+  const [place, note] = [h('div', null, h('p.dim', null, 'Planning…')), h('div')];
+  replace(panel, h('h2', null, 'Plan'), place);
+  try {
+    const found = await planAll(all);
+    const planned = new Map(found.Changes.map((one) => [one.Position, one.ModifyIndex]));
+    const indexes = all.map(({ loaded }, at) => loaded?.ModifyIndex ?? planned.get(at) ?? 0);
+    const save = async () => {
+      const form = panel.closest('form') ?? panel;
+      form.inert = true;
+      try {
+        await storeAll(all, indexes);
+        if (panel.isConnected) go('config-entries');
+      } catch (error) {
+        replace(note, trouble(error instanceof Failure && error.status === 409 ? `Nothing was saved, because an entry has changed meanwhile: ${error.text}` : error));
+      } finally {
+        form.inert = false;
+      }
+    };
+    const applicable = found.Changes.every((one) => !one.Error) && found.Changes.some((one) => one.Action !== 'none');
+    replace(place, showPlan(found), note, applicable && h('div.actions', null, h('button.main', { type: 'button', click: save }, `Save ${all.length} entries`)));
+  } catch (error) {
+    replace(place, trouble(error instanceof Failure && error.status === 400 ? error.text : error));
+  }
+  if (place.isConnected) panel.focus();
+}
+
+/** @param {string} text @param {Reference | null} opened @param {Entry | null} loaded @returns {(Change & { next: Entry })[]} */
+function toChanges(text, opened, loaded) {
+  const all = fromText(text).map(({ entry, reference }) => {
+    reference.Namespace ||= opened?.Kind === reference.Kind ? opened.Namespace : usualNamespace(reference.Kind);
+    const isOpened = opened && label(reference) === label(opened);
+    return { reference, loaded: isOpened ? loaded : null, next: entry };
+  });
+  if (opened && !all.some((one) => one.loaded)) throw new Error('Kind, Name, Namespace and Partition cannot be changed. Create a new entry instead.');
+  const far = all.find(({ reference }) => label(reference) !== label({ ...reference, Partition: '' }));
+  if (far) throw new Error(`Choose the partition ${far.reference.Partition} at the top of the page to create an entry in it.`);
+  return all;
 }
 
 /** @param {string} chosen */
@@ -109,14 +141,17 @@ export async function edit(reference, context) {
   function submit(event) {
     event.preventDefault();
     try {
-      review(toChange(area.value, reference, loaded), panel, context);
+      const all = toChanges(area.value, reference, loaded);
+      if (all.length > 1) reviewAll(all, panel);
+      else review(all[0], panel, context);
     } catch (error) {
       replace(panel, trouble(error instanceof SyntaxError ? `The entry is not valid JSON: ${error.message}` : error));
     }
   }
   const title = reference ? `Edit ${nameOf(reference)}` : 'Create entry';
   const actions = h('div.actions', null, h('button.main', { type: 'submit' }, 'Review changes'), link(reference ? pathOf(reference) : 'config-entries', 'Cancel'));
-  return { title, node: h('form', { submit }, crumbs(reference?.Kind), h('h1', null, title), reference ? managedNotice(loaded) : templates(Kind), node, actions, panel) };
+  const hint = h('p.dim', null, 'To save several entries at once, write them as a list: [{…}, {…}].');
+  return { title, node: h('form', { submit }, crumbs(reference?.Kind), h('h1', null, title), reference ? managedNotice(loaded) : templates(Kind), node, hint, actions, panel) };
 }
 
 /** @param {Reference} reference @param {Context} context */

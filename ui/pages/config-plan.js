@@ -6,7 +6,7 @@ import { problemTable, severity } from '../entry-status.js';
 
 /** @typedef {import('../entry-status.js').Problem} Problem */
 /** @typedef {{ Target: string, Percent: number, Access: string }} Outcome */
-/** @typedef {{ Entry: string, Action: string, ModifyIndex: number, Fields: { Path: string, Before: unknown, After: unknown }[], Error: string }} EntryChange */
+/** @typedef {{ Entry: string, Position: number, Action: string, ModifyIndex: number, Fields: { Path: string, Before: unknown, After: unknown }[], Error: string }} EntryChange */
 /** @typedef {{ Source: string, Destination: string, Request: string, Change: string, MayFailMeanwhile?: boolean, Before: Outcome[], After: Outcome[] }} CallChange */
 /** @typedef {{ Changes: EntryChange[], NewProblems: Problem[], ResolvedProblems: Problem[], Calls: CallChange[], Truncated: boolean, FilteredByACLs: boolean }} Plan */
 

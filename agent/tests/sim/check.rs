@@ -30,7 +30,7 @@ marks! {
     LeaderChanged LeaderOnSlowDisk HungLeaderReplaced NeededSnapshot UnknownOutcome RefusedForDisk StartRefused
     StartedWithoutLog Recovered LeftOutServerExited NewServers Restored KeyExpired SessionsExpired LockDelayed
     TokenDeletedInSecondary CaRotated LeafVerified StaleRead LostFileReplaced DamagedSnapshotReplaced
-    DeltaVerified ListedAgain VersionVerified VersionForgotten Upgraded
+    DeltaVerified ListedAgain VersionVerified VersionForgotten Upgraded EntriesTogether EntriesReplicatedTogether
 }
 pub type Marks = BTreeMap<Mark, u64>;
 

@@ -2,6 +2,8 @@
 
 #[path = "load/changes.rs"]
 mod changes;
+#[path = "load/entries.rs"]
+mod entries;
 #[path = "load/external.rs"]
 pub mod external;
 #[path = "load/history.rs"]
@@ -153,6 +155,7 @@ impl Application {
                 12 => self.write_lease(&agent).await,
                 13 => self.read_lease(&agent).await,
                 14 => self.delay_lock(&agent).await,
+                15 if self.sequence.is_multiple_of(2) => self.change_entries(&agent).await,
                 15 => self.change_entry(&agent).await,
                 16 if world.shape.has_acls => self.change_acls(&agent).await,
                 17 if world.shape.has_acls => self.read_deleted_token(&agent).await,

@@ -29,7 +29,8 @@ pub(super) fn run(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>) -> Re
         row.lost.extend(check_refusal(leg.cluster, &plan.from).err().map(|e| format!("{e:#}")));
     }
     if row.passed() {
-        row.lost.extend(check_minimum(leg).err().map(|e| format!("{e:#}")));
+        row.lost
+            .extend(check_minimum(leg).and_then(|()| check_one_write(leg)).err().map(|e| format!("{e:#}")));
     }
     Ok(row)
 }
@@ -47,6 +48,24 @@ fn check_minimum(leg: &Leg<'_>) -> Result<()> {
         ensure!(get(client, PATH)?[0]["Service"]["Port"] == 80, "{} does not list the instance", client.name);
         Ok(())
     })
+}
+
+/// Checks that the client agent lists the entries of one write, which is in format 6, and that writing them again changes nothing.
+fn check_one_write(leg: &Leg<'_>) -> Result<()> {
+    let (server, client) = (&leg.cluster.servers[1], &leg.cluster.clients[0]);
+    let entries = ["one", "other"].map(|name| json!({"Kind": "service-resolver", "Name": name}));
+    let write = || {
+        stored::store(server.http(), &format!("PUT /v1/config-txn {}", json!({"Entries": entries})))?;
+        let read = |name| get(client, &format!("/v1/config/service-resolver/{name}"));
+        Ok::<_, anyhow::Error>([read("one")?["ModifyIndex"].clone(), read("other")?["ModifyIndex"].clone()])
+    };
+    let [first, again] = [write()?, write()?];
+    ensure!(
+        first[0] == first[1] && first == again,
+        "{} has the indexes {first:?}, then {again:?}",
+        client.name
+    );
+    Ok(())
 }
 
 fn write_and_check(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>, row: &mut Row) -> Result<()> {

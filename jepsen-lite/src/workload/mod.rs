@@ -20,12 +20,13 @@ use anyhow::{Result, bail};
 use interface::{Rule, check_keys};
 
 /// All workloads.
-pub const ALL: [&dyn Workload; 10] = [
+pub const ALL: [&dyn Workload; 11] = [
     &kv::Kv,
     &set::Set,
     &lock::LOCK,
     &lock::SESSION,
-    &counter::Counter,
+    &counter::Counter::Keys,
+    &counter::Counter::Entries,
     &register::Registration,
     &watch::Watch,
     &changes::Changes,

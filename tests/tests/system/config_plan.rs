@@ -367,6 +367,16 @@ fn several_entries_are_written_at_one_index_or_not_at_all() -> Result<()> {
     let written = mesh.send("GET", "config/service-defaults", &Value::Null)?;
     let indexes = Vec::from_iter(items(&written).map(|entry| &entry["ModifyIndex"]));
     ensure!(indexes == [indexes[0]; 4], "{written}");
+
+    // Without check-and-set the indexes do not count, and a write that changes nothing is not logged.
+    let logged = || {
+        mesh.send("GET", "agent/self", &Value::Null).map(|own| own["Stats"]["raft"]["last_log_index"].clone())
+    };
+    let before: u64 = logged()?.as_str().context("no index")?.parse()?;
+    for _ in 0..50 {
+        mesh.send("PUT", "config-txn?cas=false", &json!({ "Entries": stale }))?;
+    }
+    ensure!(logged()?.as_str().context("no index")?.parse::<u64>()? < before + 50);
     Ok(())
 }
 
@@ -414,6 +424,19 @@ fn pruning_deletes_only_the_owners_entries() -> Result<()> {
     for line in ["config write -prune repository", "config write -owner git -prune repository/api.json"] {
         ensure!(mesh.run(ROOT, line, &[])?.0 == 1, "{line}");
     }
+    std::fs::create_dir(dir.join("shop"))?;
+    save("shop/cart", json!({}))?;
+    ensure!(prune(1, "would delete the entries of repository/shop")? == all);
+    std::fs::write(dir.join("._api.json"), [0, 5, 22])?;
+    std::fs::write(dir.join("web.yaml"), "kind: x")?;
+    let (status, text) = mesh.run(ROOT, "config plan repository", &[])?;
+    ensure!(
+        status == 0
+            && text.contains("directory repository/shop")
+            && text.contains("skipped repository/web.yaml"),
+        "{text}"
+    );
+    std::fs::remove_dir_all(dir.join("shop"))?;
     ensure!(mesh.run(ROOT, "config plan -owner git -prune repository", &[])?.1.contains("3 to delete"));
     prune(0, "Config entry deleted: service-resolver/shop/cart")?;
     std::fs::remove_file(dir.join("api.json"))?;

@@ -158,6 +158,8 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     expect(forward(&["-dry-run"])?, 0, &["create kv other ns=team", "14 objects, 14 to write"])?;
     expect(forward(&[])?, 0, &["In sync: 14 objects, 14 written"])?;
     expect(forward(&[])?, 0, &["In sync: 14 objects, 0 written, 0 deleted"])?;
+    let resolvers = new.send("GET", "/v1/config/service-resolver", &Value::Null)?;
+    ensure!(resolvers[0]["ModifyIndex"] == resolvers[1]["ModifyIndex"], "not one write: {resolvers}");
     ensure!(new.status("/v1/kv/app/a", SECRET) == 200 && new.status("/v1/kv/large", SECRET) == 403);
     ensure!(
         new.has("/v1/kv/app/a", "\"Flags\":7") && new.has(&format!("/v1/query/{query}/execute"), "warning")

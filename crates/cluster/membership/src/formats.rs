@@ -9,6 +9,7 @@ use raft::RaftHandle;
 use runtime::Tasks;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
+use types::error::text::needs_format;
 use types::{
     Str,
     format::{TAG, of_tag},
@@ -78,8 +79,9 @@ impl Formats {
         // Do not hold the lock while `ids` advances, because it may call `knows`.
         ids.find_map(|(id, name)| match self.0.lock().get(&id) {
             Some(server) => server.holds_back(format).then(|| outdated_message(server, format)),
-            None => Some(Str::from(format!(
-                "this needs servers that understand format {format}, and server {name:?} has not been seen in gossip yet: start it, or remove it from the datacenter; nothing was changed"
+            None => Some(Str::from(needs_format(
+                format,
+                &format!("server {name:?} has not been seen in gossip yet: start it, or remove it from the datacenter"),
             ))),
         })
     }
@@ -103,9 +105,10 @@ impl Formats {
 }
 
 fn outdated_message(server: &ServerState, format: u8) -> Str {
-    Str::from(format!(
-        "this needs servers that understand format {format}, and server {:?} (version {}) understands {}: upgrade it first; nothing was changed",
-        server.name, server.build, server.format
+    let ServerState { name, build, format: known, .. } = server;
+    Str::from(needs_format(
+        format,
+        &format!("server {name:?} (version {build}) understands {known}: upgrade it first"),
     ))
 }
 

@@ -102,7 +102,11 @@ impl Agent {
         let response = client.call(Method::GET, "/v1/catalog/services", &query, "", REQUEST_TIMEOUT).await?;
         let is_filtered =
             response.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true");
-        response.ok().map(|_| is_filtered)
+        // Requests without a token never get that header. Every default partition has the service of its servers.
+        let is_partition = query.iter().any(|(key, name)| *key == "partition" && name != "default");
+        let body = response.ok()?;
+        let has_servers = serde_json::from_slice::<Value>(&body).is_ok_and(|all| all.get("consul").is_some());
+        Ok(is_filtered || !(is_partition || has_servers))
     }
 
     /// Undoes [`Self::register`]. Returns whether there was a registration to remove.

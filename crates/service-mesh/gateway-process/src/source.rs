@@ -112,11 +112,14 @@ impl Source {
     ) -> Result<(), RunError> {
         let routes = self.overrides.apply(&mut resources, &mut omitted);
         let has_services = routes.by_cluster.values().any(|route| route.kind == Kind::LocalService);
-        if !has_services && self.plans.is_replacing() && self.hides_services().await {
-            tracing::warn!(
-                "not taking over without routes to services: the token lacks service:read or node:read"
-            );
-            return Ok(());
+        if self.plans.is_replacing() && self.hides_services().await {
+            if !has_services {
+                tracing::warn!(
+                    "not taking over without routes to services: the token lacks service:read or node:read"
+                );
+                return Ok(());
+            }
+            tracing::warn!("taking over with routes to only those services that the token can read");
         }
         self.metrics.set_routes(routes);
         self.plans.replace(&resources, omitted).await

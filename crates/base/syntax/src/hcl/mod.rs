@@ -33,6 +33,22 @@ pub fn read_once(text: &str) -> Result<Node, OnceError> {
     }
 }
 
+/// Parses the members of the top level as they are written, with every repetition of a key.
+///
+/// # Errors
+/// The first [`SyntaxError`].
+pub fn members(text: &str) -> Result<Vec<Member>, SyntaxError> {
+    let (mut c, mut all) = (Cursor::new(text), Vec::new());
+    loop {
+        c.skip_blank()?;
+        match c.peek() {
+            None => return Ok(all),
+            Some(',') => c.advance(1),
+            Some(_) => all.extend(item(&mut c, true, 0)?),
+        }
+    }
+}
+
 /// A duplicate key.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("The argument {key:?} at {line}:{column} was already set. Each argument can only be defined once")]

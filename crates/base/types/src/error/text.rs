@@ -43,6 +43,26 @@ pub fn missing_check(id: &str) -> String {
     format!("Missing check '{id}' registration")
 }
 
+const NEEDS_FORMAT: &str = "understand format ";
+const UNCHANGED: &str = "; nothing was changed";
+
+/// The message for a write that a server is too old for. `why` names the server and the remedy.
+pub fn needs_format(format: u8, why: &str) -> String {
+    format!("this needs servers that {NEEDS_FORMAT}{format}, and {why}{UNCHANGED}")
+}
+
+/// The message for a write that a server could not decode.
+pub fn unknown_format(format: u8) -> String {
+    format!(
+        "a server that handles this request does not {NEEDS_FORMAT}{format}, which this write needs: upgrade the servers first{UNCHANGED}"
+    )
+}
+
+/// Whether `message` came from [`needs_format`] or [`unknown_format`].
+pub fn is_about_format(message: &str) -> bool {
+    message.contains(NEEDS_FORMAT) && message.ends_with(UNCHANGED)
+}
+
 const BOOTSTRAP_CLOSED: &str = "Permission denied: ACL bootstrap no longer allowed (reset index: ";
 
 /// The message for a repeated ACL bootstrap.

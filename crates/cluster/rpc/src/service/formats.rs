@@ -31,9 +31,7 @@ impl Service {
         self.submit_inner(datacenter, token, command, 0).await.map_err(|e| {
             // An older server answers `Malformed` to a command that it cannot decode.
             let RequestError::Malformed(_) = e else { return e };
-            RequestError::Refused(Str::from(format!(
-                "a server that handles this request does not understand format {needs}, which this write needs: upgrade the servers first; nothing was changed"
-            )))
+            RequestError::Refused(Str::from(types::error::text::unknown_format(needs)))
         })
     }
 

@@ -29,6 +29,7 @@ use api::encode::{Array, Object};
 use bytes::Bytes;
 use calls::Mesh;
 use connections::Connections;
+use futures_util::StreamExt as _;
 use graph::Graph;
 use http::StatusCode;
 use std::{
@@ -350,6 +351,9 @@ async fn read_mesh(ctx: &Ctx<'_>, focus: Option<&str>, with_graph: bool) -> Resu
     Ok(MeshRead { connections: Connections::new(mesh, routes, meta.filtered_by_acls), graph, meta, options })
 }
 
+/// The most discovery chains that one request reads at a time.
+const CHAIN_READS_MAX: usize = 8;
+
 /// Reads the entries of other namespaces and partitions that the discovery chains of `routing` need, as a proxy does.
 async fn linked_entries(
     ctx: &Ctx<'_>,
@@ -364,11 +368,13 @@ async fn linked_entries(
                 .iter()
                 .any(|link| tenancy.named(link.partition, link.namespace) != tenancy)
     };
-    for entry in routing.iter().filter(leaves) {
-        let query = Query::Chain { tenancy: tenancy.clone(), service: ServiceName::from(entry.name.clone()) };
-        let QueryResult::Chain(parts) = ask(ctx, query, options).await?.result else {
-            return Err(unexpected());
-        };
+    let names = BTreeSet::from_iter(routing.iter().filter(leaves).map(|entry| entry.name.clone()));
+    let reads = Vec::from_iter(names.into_iter().map(|name| {
+        ask(ctx, Query::Chain { tenancy: tenancy.clone(), service: ServiceName::from(name) }, options)
+    }));
+    let mut answers = futures_util::stream::iter(reads).buffered(CHAIN_READS_MAX);
+    while let Some(answer) = answers.next().await {
+        let QueryResult::Chain(parts) = answer?.result else { return Err(unexpected()) };
         let others = parts.entries.iter().filter(|entry| entry.tenancy != tenancy);
         linked.extend(others.map(|entry| ((entry.tenancy.clone(), entry.key()), entry.clone())));
     }

@@ -44,16 +44,21 @@ fn change(extension: &EnvoyExtension, tenancy: &Tenancy) -> Result<Change, Strin
     }
 }
 
-/// Checks the arguments that a proxy's configuration tolerates in a stored entry.
+/// Checks the arguments that a proxy's configuration ignores. Released versions store them, so they cause only a warning.
 fn check_ignored(extension: &EnvoyExtension) -> Result<(), String> {
     let args = Settings::new(extension.arguments.as_ref());
     let is_given = |of: &Settings, key| of.get(key).is_some_and(|value| !value.is_null() && value != "");
     let config = args.inner("Config").unwrap_or_default();
-    if config.number("StatusOnError").is_some_and(|status| !(100..600).contains(&status)) {
+    if is_given(&config, "StatusOnError")
+        && !config.number("StatusOnError").is_some_and(|status| (100..600).contains(&status))
+    {
         return Err("StatusOnError is not an HTTP status".to_owned());
     }
     let targets = ["GrpcService", "HttpService"].map(|key| config.inner(key)?.inner("Target"));
-    if targets.iter().flatten().any(|target| is_given(target, "Timeout") && target.nanos("Timeout").is_none())
+    if targets
+        .iter()
+        .flatten()
+        .any(|target| is_given(target, "Timeout") && target.nanos("Timeout").is_none_or(|nanos| nanos < 0))
     {
         return Err("Target.Timeout is not a duration, such as \"1s\"".to_owned());
     }
@@ -76,18 +81,18 @@ fn check_ignored(extension: &EnvoyExtension) -> Result<(), String> {
 pub fn check_extensions(entry: &ConfigEntry) -> Result<(), Refusal> {
     extensions_of(entry).iter().enumerate().try_for_each(|(i, one)| {
         let refuse = |why| format!("invalid EnvoyExtensions[{i}][{}]: {why}", one.name).into();
-        change(one, &entry.tenancy).and_then(|_| check_ignored(one)).map_err(refuse)
+        change(one, &entry.tenancy).map(drop).map_err(refuse)
     })
 }
 
-/// The index of each extension of a `service-defaults` entry that cannot act, and why. `proxies` are the kinds of the service's registered
+/// The index of each extension of a `service-defaults` entry that cannot act as written, and why. `proxies` are the kinds of the service's registered
 /// proxies, and `is_http` says whether its sidecars see requests.
 pub fn ineffective_extensions(entry: &ConfigEntry, proxies: &[&str], is_http: bool) -> Vec<(usize, String)> {
     let problem = |extension: &EnvoyExtension| {
         let (args, name) = (Settings::new(extension.arguments.as_ref()), &extension.name);
         let wanted = proxy_type(&args);
         match change(extension, &entry.tenancy).ok()? {
-            Change::Nothing => None,
+            Change::Nothing => check_ignored(extension).err(),
             _ if !proxies.is_empty() && !proxies.contains(&wanted) => Some(format!(
                 "{name} has ProxyType {wanted:?}, but the proxies of {} are of the kind {}",
                 entry.name,
@@ -103,7 +108,7 @@ pub fn ineffective_extensions(entry: &ConfigEntry, proxies: &[&str], is_http: bo
                     "{name} needs an HTTP protocol; Envoy skips it, and the built-in proxy refuses all traffic"
                 ))
             }
-            _ => None,
+            _ => check_ignored(extension).err(),
         }
     };
     extensions_of(entry).iter().enumerate().filter_map(|(i, one)| Some((i, problem(one)?))).collect()
@@ -204,6 +209,12 @@ mod tests {
             (asks("2s", 999), "StatusOnError"),
             (patches("remove", "outbound"), "Value"),
             (patches("add", "inbound"), "Services"),
+            (asks("-1s", 503), "Timeout"),
+        ] {
+            assert_eq!(check_extensions(&entry), Ok(()));
+            assert!(ineffective_extensions(&entry, &[], true)[0].1.contains(field), "{field}");
+        }
+        for (entry, field) in [
             (authorizer("", "opa.example:1"), "Target.URI"),
             (authorizer("api-gateway", "opa.example:1"), "Target.URI"),
             (authorizer("sidecar", "localhost:1"), "ProxyType"),

@@ -105,6 +105,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_file_that_cannot_be_written_is_not_used() {
+        // Even root cannot open a running program for writing.
+        let file = File(std::env::current_exe().unwrap());
+        assert!(fs::File::open(&file.0).is_ok());
+        let error = file.read(0).err().unwrap();
+        assert!(error.raw_os_error().is_some(), "{error}");
+    }
+
+    #[test]
     fn a_file_is_read_only_while_it_is_private_and_valid() {
         let state = tempfile::tempdir().unwrap();
         let [web, api] = ["web", "api"].map(|proxy| File::open(state.path(), proxy, 0).unwrap());

@@ -36,6 +36,10 @@ impl Writer<'_> {
         steps: &[Step],
         mut done: impl FnMut(&Step, Outcome),
     ) -> Result<(), Error> {
+        if self.entries_together(steps).await? {
+            steps.iter().for_each(|step| done(step, Ok(())));
+            return Ok(());
+        }
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for step in steps {
             if step.id.kind != Kind::Kv {
@@ -51,6 +55,36 @@ impl Writer<'_> {
             batch.push((step, op));
         }
         self.transactions(batch, &mut done).await
+    }
+
+    /// Tries to change several config entries in one write, so that no proxy sees a part of them. After a refusal, writing them one by one
+    /// tells which are at fault.
+    async fn entries_together(&self, steps: &[Step]) -> Result<bool, Error> {
+        if !self.profile.praetor || steps.len() < 2 || steps.iter().any(|step| step.id.kind != Kind::Config) {
+            return Ok(false);
+        }
+        let (mut entries, mut deletions) = (Vec::new(), Vec::new());
+        for Step { action, id } in steps {
+            let dest = self.dest.objects.get(id);
+            let source = self.source.objects.get(id).filter(|_| *action != Action::Delete);
+            let (list, mut item) = match (source, dest) {
+                (Some(source), _) => (&mut entries, source.to_write()),
+                (None, Some(dest)) => {
+                    (&mut deletions, json!({ "Kind": dest.body["Kind"], "Name": dest.body["Name"] }))
+                }
+                (None, None) => continue,
+            };
+            item["ModifyIndex"] = dest.map_or(0, |dest| dest.index).into();
+            for (field, name) in [("Partition", &id.scope.partition), ("Namespace", &id.scope.namespace)] {
+                if !name.is_empty() {
+                    item[field] = name.as_str().into();
+                }
+            }
+            list.push(item);
+        }
+        let (params, body) =
+            (vec![("cas", String::new())], json!({ "Entries": entries, "Delete": deletions }));
+        Ok(self.request(Method::PUT, "/v1/config-txn".into(), &params, &body).await?.is_ok())
     }
 
     async fn send(

@@ -11,7 +11,11 @@ use crate::{
 use acl::{Caller, reads, writes::Refused};
 use overload::current;
 use tokio::time::{Instant, timeout};
-use types::{RequestError, command::CommandResponse, error::text};
+use types::{
+    RequestError,
+    command::{Command, CommandResponse},
+    error::text,
+};
 
 impl Service {
     pub(super) async fn lead(
@@ -78,6 +82,12 @@ impl Service {
 async fn propose(server: &ServerSide, prepared: Prepared) -> Result<(u64, CommandResponse), RequestError> {
     if let Some(prerequisite) = prepared.prerequisite {
         server.consensus.propose(*prerequisite).await?;
+    }
+    // Keep a repeated write out of the log, where its format would end the rollback. `for_log` has made the state current.
+    if let Command::EntryChanges(changes) = &prepared.command
+        && server.hub.load().has_entry_changes(changes)
+    {
+        return Ok((server.hub.applied(), CommandResponse::Ok));
     }
     let (index, mut response) = server.consensus.propose(prepared.command).await?;
     prepared.failures.correct(&mut response);

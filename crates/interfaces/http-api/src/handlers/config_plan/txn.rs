@@ -9,7 +9,7 @@ use http::StatusCode;
 use types::{
     RequestError,
     command::Command,
-    error::text::{STALE_ENTRY, TWO_DATACENTERS},
+    error::text::{STALE_ENTRY, TWO_DATACENTERS, is_about_format},
 };
 
 pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
@@ -44,9 +44,7 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
 fn status_of(refusal: &str) -> StatusCode {
     if refusal.ends_with(STALE_ENTRY) {
         StatusCode::CONFLICT
-    } else if refusal == TWO_DATACENTERS
-        || (refusal.contains("understand format") && refusal.ends_with("nothing was changed"))
-    {
+    } else if refusal == TWO_DATACENTERS || is_about_format(refusal) {
         StatusCode::NOT_IMPLEMENTED
     } else {
         StatusCode::BAD_REQUEST

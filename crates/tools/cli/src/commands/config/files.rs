@@ -11,7 +11,7 @@ use entries::{
     lint::{self, Finding, Problem},
 };
 use serde_json::Value;
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 use syntax::{
     Data, Format, Node,
     hcl::{self, OnceError, Repeated},
@@ -71,6 +71,13 @@ impl File {
             Undecodable { error: error.to_string(), mistakes: vec![Mistake { line: error.line, message }] }
         };
         let node = syntax::read(text, Format::Hcl).map_err(malformed)?;
+        if let Some(line) = second_entry(text, &node) {
+            let message = "a second entry begins here; give each entry its own file".to_owned();
+            return Err(Undecodable {
+                error: "the file has several entries".to_owned(),
+                mistakes: vec![Mistake { line, message }],
+            });
+        }
         let value = ::config::free_value(text, Format::Hcl).map_err(malformed)?;
         let decoded = if lists_kind(&node) {
             Err(EntryError::KindType)
@@ -163,6 +170,19 @@ pub(super) fn one_line(message: &str) -> String {
     Vec::from_iter(message.split_whitespace()).join(" ").trim_start_matches("1 error occurred: * ").to_owned()
 }
 
+/// The line on which a file sets a second `Kind` or `Name`. The decoder would merge both entries into one.
+fn second_entry(text: &str, written: &Node) -> Option<u32> {
+    let Data::Object(merged) = &written.data else { return None };
+    let members = hcl::members(text).unwrap_or_else(|_json| merged.clone());
+    let all = |key: &str| {
+        Vec::from_iter(members.iter().filter(|one| one.key.eq_ignore_ascii_case(key)).map(|one| &one.value))
+    };
+    let repeats = [all("Kind"), all("Name")];
+    let differs = |values: &Vec<&Node>| values.windows(2).any(|pair| pair[0].data != pair[1].data);
+    let is_second = repeats.iter().all(|values| values.len() > 1) || repeats.iter().any(differs);
+    repeats.iter().filter_map(|values| Some(values.get(1)?.line)).min().filter(|_| is_second)
+}
+
 /// Whether `Kind` is written as a list. The decoder would not notice, because it unwraps single-element lists.
 fn lists_kind(written: &Node) -> bool {
     let Data::Object(members) = &written.data else { return false };
@@ -178,10 +198,9 @@ pub(super) struct Files {
 
 impl Files {
     pub(super) fn read(session: &mut Context<'_, '_>, tenancy: &Tenancy) -> Result<Self, Failure> {
-        let names =
-            session.flags.args.iter().map(|argument| files_of(argument)).collect::<Result<Vec<_>, _>>()?;
+        let names = super::directory::files(session)?;
         let (mut files, mut seen) = (Self::default(), BTreeMap::new());
-        for name in names.iter().flatten() {
+        for name in &names {
             let parsed = File::parse(name, &read(session, name)?, tenancy).map_err(
                 |Undecodable { error, mistakes }| match mistakes.is_empty() {
                     true => vec![invalid(name, None, one_line(&error))],
@@ -210,30 +229,6 @@ impl Files {
     }
 }
 
-/// Expands a directory to its HCL and JSON files. Any other argument is returned unchanged.
-fn files_of(argument: &str) -> Result<Vec<String>, Failure> {
-    if argument.len() > 1 && argument.starts_with('-') && !Path::new(argument).exists() {
-        let flag = argument.split('=').next().unwrap_or_default();
-        return Err(Failure::new(format!("{flag} is not a file")));
-    }
-    if !Path::new(argument).is_dir() {
-        return Ok(vec![argument.to_owned()]);
-    }
-    let failed = |e: std::io::Error| Failure::new(format!("Failed to read {argument}: {e}"));
-    let mut files = Vec::new();
-    for item in std::fs::read_dir(argument).map_err(failed)? {
-        let path = item.map_err(failed)?.path();
-        if path.extension().is_some_and(|e| e.eq_ignore_ascii_case("hcl") || e.eq_ignore_ascii_case("json")) {
-            files.push(path.to_string_lossy().into_owned());
-        }
-    }
-    if files.is_empty() {
-        return Err(Failure::new(format!("{argument} has no .hcl or .json file")));
-    }
-    files.sort();
-    Ok(files)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -248,6 +243,22 @@ mod tests {
             let file =
                 File::parse("a", &format!("Kind = \"mesh\"\n{rest}"), &Tenancy::default()).ok().unwrap();
             assert!(describe(&file.ignored_keys()[0]).starts_with(expected), "{rest}");
+        }
+    }
+
+    #[test]
+    fn a_file_with_two_entries_is_refused() {
+        let entry = |kind: &str, name: &str| format!("Kind = \"service-{kind}\"\nName = \"{name}\"\n");
+        let json = r#"{"Kind": "service-defaults", "Name": "a"}"#;
+        for text in [
+            entry("defaults", "a") + &entry("defaults", "b"),
+            entry("defaults", "a") + &entry("resolver", "a"),
+            entry("defaults", "a") + &entry("defaults", "a").to_lowercase(),
+            entry("defaults", "a") + "Name = \"b\"",
+            format!("{json}\n\n{json}"),
+        ] {
+            let refusal = File::parse("a", &text, &Tenancy::default()).err();
+            assert_eq!(refusal.map(|refusal| refusal.mistakes[0].line), Some(3), "{text}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! `config read`, `list` and `delete`.
 
 pub(super) mod check;
+mod directory;
 mod files;
 mod owner;
 pub(super) mod plan;

@@ -96,6 +96,11 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     for missing in plan.changes.iter().filter(|one| one.action == Action::None && one.modify_index == 0) {
         session.io.warn(format!("Warning: -delete: {} does not exist", missing.entry));
     }
+    let unwritable = Vec::from_iter(plan.changes.iter().filter(|one| !one.writable));
+    if let Some(first) = unwritable.first() {
+        let (count, example) = (unwritable.len(), printable(&first.entry));
+        session.io.warn(format!("Note: `config write` needs another token. This one may not write {count} of the entries, such as {example}."));
+    }
     plan.new_problems.extend(files.ignored_keys().into_iter().chain(files.invalid));
     if as_json {
         session.io.put(&api::encode::pretty(json!(plan).to_string().as_bytes()));

@@ -15,7 +15,10 @@ use api_client::blocking::{Client, Params};
 use config_plan::report::Change;
 use entries::lint::{self, Problem};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
-use types::entry::{ConfigEntry, EntryBody};
+use types::{
+    Tenancy,
+    entry::{ConfigEntry, EntryBody},
+};
 
 pub(in crate::commands) static WRITE: Command = Command {
     path: "config write",
@@ -168,6 +171,10 @@ fn write(session: &mut Context<'_, '_>, client: &Client, file: &File) -> Outcome
 
 fn report(session: &mut Context<'_, '_>, entry: &ConfigEntry) {
     session.io.say(format!("Config entry written: {}", label(entry)));
+    if entry.tenancy != Tenancy::default() {
+        let (namespace, partition) = (entry.tenancy.namespace(), entry.tenancy.partition());
+        session.io.warn(format!("It is in the namespace {namespace} of the partition {partition}."));
+    }
     if entry.meta.contains_key(FIELDS_KEY) {
         session.io.warn(format!(
             "Kept the stored Praetor fields, because the file has the Meta key {FIELDS_KEY:?}."

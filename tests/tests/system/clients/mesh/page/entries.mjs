@@ -136,6 +136,24 @@ async function createAndDelete(t) {
   assert.match(await stored(t, 'service-defaults/new'), /not found/);
 }
 
+/** A list of entries is saved in one write, or not at all. @param {Tools} t */
+async function several(t) {
+  const resolvers = ['left', 'right'].map((Name) => ({ Kind: 'service-resolver', Name, ConnectTimeout: '3s' }));
+  await open(t, 'config-entries/create');
+  await review(t, /[^]*/, JSON.stringify(resolvers));
+  await t.sees('Save 2 entries');
+  await entry(t, 'service-resolver', 'right', {});
+  await t.button('Save 2 entries');
+  await t.sees('Nothing was saved');
+  assert.match(await stored(t, 'service-resolver/left'), /not found/);
+  await t.button('Review changes');
+  await t.sees(/Updates service-resolver\/mall\/right/);
+  await t.button('Save 2 entries');
+  await t.sees(/service-resolver\s+left/);
+  const [left, right] = await Promise.all(resolvers.map(async ({ Name }) => JSON.parse(await stored(t, `service-resolver/${Name}`)).ModifyIndex));
+  assert.equal(left, right);
+}
+
 /** Data that failed to load or is hidden is not reported as healthy. @param {Tools} t */
 async function unknown(t) {
   await played(t, (path) => path.startsWith('config-') && { status: 500, body: 'out of order' }, async () => {
@@ -158,5 +176,6 @@ export async function entries(t) {
   await repair(t);
   await planned(t);
   await createAndDelete(t);
+  await several(t);
   await unknown(t);
 }
