@@ -55,9 +55,9 @@ export function replace(into, ...children) {
   put(into, ...children);
 }
 
-/** Marks a form as saved, so that leaving it does not prompt about unsaved input. @param {HTMLElement} note within the form */
-export function saved(note) {
-  replace(note, h('p', null, '✓ Saved.'));
+/** Marks a form as saved, so that leaving it does not prompt about unsaved input. @param {HTMLElement} note within the form @param {string} [text] */
+export function saved(note, text = '✓ Saved.') {
+  replace(note, h('p', null, text));
   note.dispatchEvent(new Event('saved', { bubbles: true }));
 }
 
@@ -79,9 +79,8 @@ export function copy(text, label = 'Copy') {
   const button = h('button.quiet', { type: 'button', 'aria-label': `${label} ${text.length > 40 ? '' : text}`.trim(), click: copied }, sign());
   async function copied() {
     // The clipboard API is unavailable over plain HTTP.
-    if (navigator.clipboard) await navigator.clipboard.writeText(text);
-    else selected(text);
-    replace(button, '✓');
+    const done = navigator.clipboard ? await navigator.clipboard.writeText(text).then(() => true, () => false) : selected(text);
+    replace(button, done ? '✓' : mark('critical', 'not copied'));
     setTimeout(() => replace(button, sign()), 1500);
   }
   return button;
@@ -92,10 +91,11 @@ function selected(text) {
   const area = /** @type {HTMLTextAreaElement} */ (h('textarea', { 'aria-hidden': 'true' }));
   area.value = text;
   // Append to the open dialog, if any, because text outside a modal dialog cannot be selected.
-  (document.querySelector('dialog[open]') ?? document.body).append(area);
+  ([...document.querySelectorAll('dialog[open]')].at(-1) ?? document.body).append(area);
   area.select();
-  document.execCommand('copy');
+  const done = document.execCommand('copy');
   area.remove();
+  return done;
 }
 
 /** Downloads `content` as a file. @param {string} name @param {BlobPart} content */
@@ -154,10 +154,12 @@ export const guarded = (note, work) => () => work().catch((error) => replace(not
  */
 export function dialog(title, content) {
   const before = /** @type {HTMLElement | null} */ (document.activeElement);
-  const box = /** @type {HTMLDialogElement} */ (h('dialog', { 'aria-labelledby': 'dialog-title' }));
+  // A confirmation may open above another dialog.
+  const id = `dialog-title-${document.querySelectorAll('dialog').length}`;
+  const box = /** @type {HTMLDialogElement} */ (h('dialog', { 'aria-labelledby': id }));
   const close = () => box.close();
   box.addEventListener('close', () => (box.remove(), before?.focus()));
-  put(box, h('h2', { id: 'dialog-title' }, title), ...content(close));
+  put(box, h('h2', { id }, title), ...content(close));
   document.body.append(box);
   box.showModal();
   return box;

@@ -67,7 +67,7 @@ export function nextToken(line, at, state) {
 }
 
 /** @param {string} text @returns {Token[] | Mistake} the tokens without comments, or the unterminated token */
-function tokenize(text) {
+export function tokenize(text) {
   const state = startState();
   /** @type {Token[]} */
   const tokens = [];

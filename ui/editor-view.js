@@ -12,7 +12,7 @@ const colours = cm.HighlightStyle.define([
   { tag: cm.tags.propertyName, color: 'var(--name)' },
   { tag: [cm.tags.string, cm.tags.content], color: 'var(--good)' },
   { tag: [cm.tags.number, cm.tags.bool, cm.tags.null], color: 'var(--warn)' },
-  { tag: [cm.tags.typeName, cm.tags.labelName, cm.tags.keyword], color: 'var(--link)' },
+  { tag: [cm.tags.typeName, cm.tags.labelName, cm.tags.keyword], color: 'var(--keyword)' },
   { tag: [cm.tags.comment, cm.tags.meta], color: 'var(--dim)', fontStyle: 'italic' },
 ]);
 
@@ -53,14 +53,14 @@ function report(view, format, status) {
 }
 
 /** Hides the text area `area`, and edits its text with CodeMirror. @param {HTMLTextAreaElement} area @param {import('./editor.js').Options} options @param {AbortSignal} signal */
-export function mount(area, { label, readOnly = false, format, name }, signal) {
+export function mount(area, { label, readOnly = false, format, formatOf, name }, signal) {
   const host = h('div.code');
   // Use a shadow root, where CodeMirror uses a constructed style sheet instead of a <style> element, which the CSP forbids.
   const root = host.attachShadow({ mode: 'open' });
   const status = h('span', { role: 'status' });
   const language = new cm.Compartment();
   // The selector belongs to no form, so changing it does not count as an unsaved change.
-  const chooser = select('format', ['Text', ...FORMATS.keys()].map((one) => [one, one]), format, { 'aria-label': 'Format', form: 'none', hidden: Boolean(format) });
+  const chooser = select('format', ['Text', ...FORMATS.keys()].map((one) => [one, one]), format, { 'aria-label': 'Format', form: 'none', hidden: Boolean(format ?? formatOf) });
   let timer = 0;
   const view = new cm.EditorView({
     root,
@@ -84,7 +84,7 @@ export function mount(area, { label, readOnly = false, format, name }, signal) {
   }
 
   function refresh() {
-    const detected = format ?? detect(name?.() ?? '', area.value);
+    const detected = format ?? formatOf?.(area.value) ?? detect(name?.() ?? '', area.value);
     // Keep the previous format if detection fails: a syntax error in the first line must not turn syntax checking off.
     if (format || detected !== 'Text') chooser.value = detected;
     view.dispatch({ effects: language.reconfigure(FORMATS.get(chooser.value)?.language ?? []) });

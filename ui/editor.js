@@ -9,6 +9,7 @@ import { h } from './dom.js';
  * @property {string} text
  * @property {boolean} [readOnly]
  * @property {string} [format] a fixed format that the user cannot change
+ * @property {(text: string) => string} [formatOf] decides the format instead of the user
  * @property {() => string} [name] a name whose extension suggests the format
  */
 

@@ -3,6 +3,7 @@
 
 import { encode, href } from './address.js';
 import { Failure, ask, scope, settings } from './api.js';
+import { readHcl } from './entry-hcl.js';
 
 /** @typedef {{ Kind: string, Name?: string, Namespace?: string, Partition?: string, SectionName?: string }} Reference */
 /** @typedef {{ Type: string, Status: string, Reason: string, Message: string, Resource?: Reference }} Condition */
@@ -90,9 +91,28 @@ function writable(entry) {
 export const toText = (entry) =>
   JSON.stringify(writable(entry), (_, value) => (value === null && VERBOSE_KINDS.includes(entry.Kind) ? undefined : value), 2);
 
-/** Reads one entry, or a list of them. @param {string} text */
+/** @param {string} text of an entry */
+export const formatOf = (text) => (/^\s*([{[]|$)/.test(text) ? 'JSON' : 'HCL');
+
+/** Refuses an object with a repeated field, of which `JSON.parse` would keep only the last. @param {string} text valid JSON */
+function refuseRepeated(text) {
+  /** The fields of each open object. @type {Set<string>[]} */
+  const open = [];
+  for (const { 0: token, 1: name, 2: colon, index } of text.matchAll(/("(?:[^"\\]|\\.)*")(\s*:)?|[{}]/g)) {
+    if (token === '{') open.push(new Set());
+    if (token === '}') open.pop();
+    if (!colon) continue;
+    const key = open.length === 1 && /^"(kind|name)"$/i.test(name) ? name.toLowerCase() : name;
+    if (open.at(-1)?.has(key)) throw new Error(`Line ${text.slice(0, index).split('\n').length}: ${name} is set twice.`);
+    open.at(-1)?.add(key);
+  }
+}
+
+/** Reads one entry in HCL or JSON, or a JSON list of them. @param {string} text */
 export function fromText(text) {
+  if (formatOf(text) === 'HCL') return [identify(readHcl(text, parseExactly))];
   const all = [parseExactly(text.trim())].flat();
+  refuseRepeated(text);
   if (!all.length) throw new Error('The list has no entry.');
   return all.map(identify);
 }
@@ -102,7 +122,7 @@ function identify(entry) {
   // Look fields up case-insensitively, as the servers do.
   const field = (/** @type {string} */ name) => String(Object.entries(entry ?? {}).find(([key]) => key.toLowerCase() === name)?.[1] ?? '');
   const Kind = field('kind');
-  if (!Kind) throw new Error('The entry must be a JSON object with a Kind.');
+  if (!Kind) throw new Error('The entry must have a Kind.');
   delete entry.Meta?.['praetor-fields'];
   return { entry, reference: { Kind, Name: field('name'), Namespace: field('namespace'), Partition: field('partition') } };
 }

@@ -17,7 +17,7 @@
 /** @typedef {{ calls: Sample[], listeners: Sample[] }} Measured Envoy's clusters, and its inbound and outbound listeners */
 /** @typedef {{ name: string, count?: Count, traffic?: Traffic }} Version */
 /** @typedef {{ id: string, name: string, place: Place, service?: import('./pages/services.js').Service, mtls: string, marks: Marks, versions: Version[], subsets: Map<string, string>, traffic?: Traffic }} Node */
-/** @typedef {{ from: string, fromVersion: string, to: string, toVersion: string, traffic?: Traffic, weight?: number, mirror?: number, fault?: string, denied?: boolean, implied?: boolean }} Edge */
+/** @typedef {{ from: string, fromVersion: string, to: string, toVersion: string, traffic?: Traffic, weight?: number, mirror?: number, fault?: string, denied?: boolean, implied?: boolean, listener?: Sample['labels'] }} Edge `listener` is set if the traffic was measured there */
 
 /** The maximum numbers of services and edges drawn. */
 export const [NODES_MAX, EDGES_MAX] = [60, 150];
@@ -146,6 +146,7 @@ export function join({ Services, Graph }, measured, here, filtered) {
     if (!to || !only?.fault || more.length) continue;
     const faulty = edge(own, labels, to, only.toVersion);
     const { forbidden = 0, rate = 0 } = faulty.traffic ?? {};
+    faulty.listener = labels;
     faulty.traffic = { ...traffic, forbidden: Math.min(1, (forbidden * rate) / (traffic.rate || 1)) };
   }
 
@@ -154,6 +155,24 @@ export function join({ Services, Graph }, measured, here, filtered) {
   const edges = [...live.values(), ...[...configured.values()].filter((e) => !used.has(route(e)))];
   const order = (/** @type {Edge} */ e) => `${route(e)}\n${e.fromVersion}`;
   return { nodes, edges: edges.sort((a, b) => (order(a) < order(b) ? -1 : 1)) };
+}
+
+/** @typedef {{ from?: string, fromVersion?: string, to?: string, toVersion?: string }} Ends what is omitted or empty matches anything */
+
+/**
+ * The labels of the samples that measure the calls between two ends, also of those that are idle now.
+ * @param {ReturnType<typeof join>} graph @param {Measured} measured @param {Here} here @param {Ends} ends
+ */
+export function samplesOf({ nodes, edges }, { calls }, here, { from, fromVersion, to, toVersion }) {
+  const listener = edges.find((e) => e.from === from && e.to === to && e.fromVersion === fromVersion && e.toVersion === toVersion)?.listener;
+  if (listener) return [listener];
+  /** @param {string} id @param {string} label @param {string} [wanted] @param {string} [version] */
+  const fits = (id, label, wanted, version) => !wanted || (id === wanted && (!version || version === (nodes.get(id)?.subsets.get(label) ?? label)));
+  return calls.map((call) => call.labels).filter((labels) => {
+    const target = parseTarget(labels.consul_destination_full_target);
+    const source = nodeId(labels.consul_source_service, relative(here, { namespace: labels.consul_source_namespace, partition: labels.consul_source_partition }));
+    return target && fits(source, labels.consul_source_version, from, fromVersion) && fits(nodeId(target.name, relative(here, target.place)), target.subset, to, toVersion);
+  });
 }
 
 /** @typedef {{ Source: string, Destination: string, Place?: Place, Allowed?: boolean, ByRequests?: boolean, Intention?: string }} Call without `Allowed`, its intentions are not known */

@@ -106,6 +106,7 @@ function line(e, name, { points, label: [x, y] }) {
     const [fromX, fromY] = points[i];
     return `C${(fromX + toX) / 2} ${fromY} ${(fromX + toX) / 2} ${toY} ${toX} ${toY}`;
   });
+  const d = `M${points[0].join(' ')}${curves.join('')}`;
   const t = e.traffic;
   const slow = t?.slow === undefined ? '' : t.slow < 1000 ? ` · ${Math.round(t.slow)} ms` : ` · ${(t.slow / 1000).toFixed(1)} s`;
   const above = t?.rate ? `${rate(t.rate)}${slow}` : active(t) && shown({ bytes: t?.bytes });
@@ -114,17 +115,21 @@ function line(e, name, { points, label: [x, y] }) {
   const classes = ['edge', e.denied ? 'critical denied' : severity(t), e.mirror !== undefined && 'mirrored'].filter(Boolean).join(' ');
   return svg('g', { class: classes, 'data-from': e.from, 'data-to': e.to },
     svg('title', null, [name, traffic(e), ...policy(e)].filter(Boolean).join('\n')),
-    svg('path', { d: `M${points[0].join(' ')}${curves.join('')}`, 'stroke-width': Math.min(4, 1.5 + Math.log10(1 + (t?.rate ?? 0)) / 2).toFixed(1) }),
+    svg('path', { d, 'stroke-width': Math.min(4, 1.5 + Math.log10(1 + (t?.rate ?? 0)) / 2).toFixed(1) }),
     svg('path', { class: 'arrow', d: `M${endX} ${endY}l${-head} -5v10z` }),
+    svg('path', { class: 'target', d }),
     above && svg('text', { class: 'rate', x, y: y - 6 }, above),
     below && svg('text', { class: e.denied || failing ? 'failing' : 'policy', x, y: y + 15 }, below));
 }
 
+/** @typedef {{ title: string, ends: import('./graph-model.js').Ends }} Subject an edge or a service whose traffic is charted */
+
 /**
  * @param {{ nodes: Node[], edges: Edge[] }} graph @param {number} available width in pixels
+ * @param {(subject: Subject) => void} [choose] called for the edge or service that the user picks
  * @returns {{ picture: HTMLElement, rows: HTMLElement }} the graph, and the same edges as a table
  */
-export function draw({ nodes, edges }, available) {
+export function draw({ nodes, edges }, available, choose) {
   const byId = new Map(nodes.map((node) => [node.id, node]));
   const ends = edges.map((e) => /** @type {Node[]} */ ([byId.get(e.from), byId.get(e.to)]));
   const names = edges.map((e, i) => [title(ends[i][0], e.fromVersion), title(ends[i][1], e.toVersion)]);
@@ -139,12 +144,24 @@ export function draw({ nodes, edges }, available) {
   };
   // Order the boxes so that the Tab key visits services column by column.
   const order = nodes.map((_, i) => i).sort((a, b) => boxes[a].x - boxes[b].x || boxes[a].y - boxes[b].y);
-  const picture = h('div.stage', { pointerover: highlight, pointerleave: highlight, focusin: highlight, focusout: highlight },
+  const chooseEdge = (/** @type {number} */ i) => () => choose?.({ title: names[i].join(' → '), ends: edges[i] });
+  lines.forEach((g, i) => g.addEventListener('click', chooseEdge(i)));
+  /** A gateway has no callers in the mesh, so its chart shows what it sends. @param {Event} event */
+  const chooseNode = ({ target }) => {
+    const node = target instanceof Element && byId.get(target.closest('.node')?.getAttribute('data-node') ?? '');
+    if (!node) return;
+    const isCalled = edges.some((e) => e.to === node.id);
+    choose?.({ title: `${isCalled ? 'To' : 'From'} ${title(node, '')}`, ends: isCalled ? { to: node.id } : { from: node.id } });
+  };
+  const tabbed = (/** @type {KeyboardEvent} */ event) => event.key === 'Tab' && chooseNode(event);
+  const picture = h(choose ? 'div.stage.charted' : 'div.stage', { pointerover: highlight, pointerleave: highlight, focusin: highlight, focusout: highlight, click: chooseNode, keyup: tabbed },
     svg('svg', { width, height, role: 'img', 'aria-label': `${quantity(edges.length, 'edges')}, also listed in the table below` }, lines),
     order.map((i) => box(nodes[i], boxes[i])));
   // Limit zooming out, so that text stays readable. A graph that is still too wide scrolls.
   Object.assign(picture.style, { width: `${width}px`, zoom: String(Math.min(1, Math.max(0.75, available / width))) });
-  return { picture, rows: table(['Source', 'Destination', 'Traffic', 'Policy'], edges.map((e, i) => [...names[i], traffic(e), policy(e).join(' · ')]), 'Edges of the graph') };
+  const chart = (/** @type {number} */ i) => (choose ? [h('button', { type: 'button', 'aria-label': `Chart of ${names[i].join(' to ')}`, click: chooseEdge(i) }, 'Chart')] : []);
+  const heads = ['Source', 'Destination', 'Traffic', 'Policy', ...(choose ? ['Last minutes'] : [])];
+  return { picture, rows: table(heads, edges.map((e, i) => [...names[i], traffic(e), policy(e).join(' · '), ...chart(i)]), 'Edges of the graph') };
 }
 
 export function legend() {

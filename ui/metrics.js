@@ -92,22 +92,49 @@ async function numbers(by, of, signal, { family = CLUSTERS, window, refused } = 
   return out;
 }
 
-/** @param {string[]} of selectors of the calls @param {AbortSignal} signal @returns {Promise<Series>} */
-async function curve(of, signal) {
+/** @param {string} query @param {AbortSignal} signal @returns {Promise<{ metric: Record<string, string>, values?: [number, string][] }[]>} */
+async function range(query, signal) {
   const end = Math.floor(Date.now() / 1000);
-  const query = sums(of, ['envoy_response_code'])(`${CLUSTERS}_rq`);
   const answer = await read('internal/ui/metrics-proxy/api/v1/query_range', { query, start: String(end - SPAN), end: String(end), step: String(STEP), ...ANYWHERE }, signal);
+  return answer.data?.result || [];
+}
+
+/**
+ * The last minutes of some samples of `ofNamespace`: their requests, or their bytes if they have none.
+ * @param {Record<string, string>[]} samples the labels of each, all of clusters or all of listeners
+ * @param {string} dc @param {string} window a Prometheus duration @param {AbortSignal} signal @returns {Promise<Series>}
+ */
+export async function trend(samples, dc, window, signal) {
+  if (!samples.length) return {};
+  const anyOf = (/** @type {string} */ label) => [...new Set(samples.map((one) => one[label].replace(/[^\w~-]/g, (sign) => (sign < '\x80' ? `\\${sign}` : sign))))].join('|');
+  const of = [[`consul_source_datacenter=${JSON.stringify(dc)}`, ...Object.keys(samples[0]).map((label) => `${label}=~${JSON.stringify(anyOf(label))}`)].join()];
+  const isListener = 'envoy_http_conn_manager_prefix' in samples[0];
+  const requests = await curve(of, signal, window, isListener);
+  if (isListener || requests.data?.some((point) => point.Successes || point.Errors)) return requests;
+  const sum = sums(of, [], window);
+  const [bytes] = await range(`${sum(`${CLUSTERS}_cx_rx_bytes_total`)} + ${sum(`${CLUSTERS}_cx_tx_bytes_total`)}`, signal);
+  const data = (bytes?.values ?? []).map(([time, value]) => ({ time: time * 1000, Throughput: Number(value) / 1024 }));
+  return data.some((point) => point.Throughput) ? { unitSuffix: ' KB/s', labels: { Throughput: 'Sent and received' }, data } : {};
+}
+
+/**
+ * @param {string[]} of selectors of the calls @param {AbortSignal} signal @param {string} [window]
+ * @param {boolean} [isListener] listeners count only classes of status codes
+ * @returns {Promise<Series>}
+ */
+async function curve(of, signal, window, isListener = false) {
+  const [name, code] = isListener ? ['envoy_http_downstream_rq_xx', 'envoy_response_code_class'] : [`${CLUSTERS}_rq`, 'envoy_response_code'];
   /** @type {Map<number, Record<string, number>>} */
   const points = new Map();
-  for (const { metric, values } of answer.data?.result || []) {
-    const label = /^(5|403)/.test(metric.envoy_response_code) ? 'Errors' : 'Successes';
+  for (const { metric, values } of await range(sums(of, [code], window)(name), signal)) {
+    const label = /^(5|403)/.test(metric[code]) ? 'Errors' : 'Successes';
     for (const [time, value] of values || []) {
       const point = points.get(time) ?? { time: time * 1000, Successes: 0, Errors: 0 };
       point[label] += Number(value) || 0;
       points.set(time, point);
     }
   }
-  return { unitSuffix: '/s', labels: { Successes: 'All other responses', Errors: 'Responses with a 5xx or 403 status' }, data: [...points.values()].sort((a, b) => a.time - b.time) };
+  return { unitSuffix: '/s', labels: { Successes: 'All other responses', Errors: `Responses with a 5xx ${isListener ? '' : 'or 403 '}status` }, data: [...points.values()].sort((a, b) => a.time - b.time) };
 }
 
 /** @param {number} n */

@@ -5,7 +5,7 @@ import { encode, go, href, link } from '../address.js';
 import { Failure } from '../api.js';
 import { h, overtaken, replace, trouble } from '../dom.js';
 import { editor } from '../editor.js';
-import { KINDS, addressOf, fromText, label, load, nameOf, pathOf, plan, planAll, store, storeAll, toText, usualNamespace } from '../entries.js';
+import { KINDS, addressOf, formatOf, fromText, label, load, nameOf, pathOf, plan, planAll, store, storeAll, toText, usualNamespace } from '../entries.js';
 import { showPlan } from './config-plan.js';
 
 /** @typedef {import('../entries.js').Entry} Entry */
@@ -134,7 +134,7 @@ export async function edit(reference, context) {
   const Kind = query.get('kind') || 'service-defaults';
   const loaded = reference && (await loadExisting(reference));
   const text = toText(loaded ?? { Kind, Name: query.get('name') ?? '', ...KINDS[Kind] });
-  const { node, area } = await editor({ label: 'Definition', text, format: 'JSON' }, context.signal);
+  const { node, area } = await editor({ label: 'Definition', text, formatOf }, context.signal);
   const panel = planPanel();
   area.addEventListener('input', () => replace(panel));
   /** @param {SubmitEvent} event */
@@ -150,7 +150,7 @@ export async function edit(reference, context) {
   }
   const title = reference ? `Edit ${nameOf(reference)}` : 'Create entry';
   const actions = h('div.actions', null, h('button.main', { type: 'submit' }, 'Review changes'), link(reference ? pathOf(reference) : 'config-entries', 'Cancel'));
-  const hint = h('p.dim', null, 'To save several entries at once, write them as a list: [{…}, {…}].');
+  const hint = h('p.dim', null, 'Write JSON or HCL. To save several entries at once, write them as a JSON list: [{…}, {…}].');
   return { title, node: h('form', { submit }, crumbs(reference?.Kind), h('h1', null, title), reference ? managedNotice(loaded) : templates(Kind), node, hint, actions, panel) };
 }
 

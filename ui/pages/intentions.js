@@ -129,15 +129,25 @@ async function all({ signal, again }) {
     filters: { access: [['allow', 'allow'], ['deny', 'deny'], ['app-aware', 'app aware']] },
     orders: { precedence: (a, b) => b.Precedence - a.Precedence || (a.SourceName < b.SourceName ? -1 : 1), source: (a, b) => (a.SourceName < b.SourceName ? -1 : 1), destination: (a, b) => (a.DestinationName < b.DestinationName ? -1 : 1) },
   });
-  live('connect/intentions', {}, (found, filtered) => rows.show(found, filtered), (error) => replace(note, trouble(error)), signal);
-  const deny = h('button', { type: 'button', click: () => confirmed('Deny by default?', 'Connections between services will be denied unless a more specific intention allows them. This applies to new connections immediately.', 'Deny by default', async () => {
+  const deny = h('button', { type: 'button', hidden: true, click: () => confirmed('Deny by default?', 'Connections between services will be denied unless a more specific intention allows them. This applies to new connections immediately.', 'Deny by default', async () => {
     await setAction('*', '*', 'deny');
     again();
   }) }, 'Deny by default');
+  const usual = h('span');
+  let latest = 0;
+  async function showDefault() {
+    const own = ++latest;
+    // No service has this name, so only a wildcard intention or the default policy can decide.
+    const found = await read('connect/intentions/check', { source: '-', destination: '-' }, signal).catch(() => null);
+    if (own !== latest) return;
+    deny.hidden = found?.Allowed === false;
+    replace(usual, found && `Connections that match no intention for their source or destination are ${found.Allowed ? 'allowed' : 'denied'}.`);
+  }
+  live('connect/intentions', {}, (found, filtered) => (rows.show(found, filtered), showDefault()), (error) => replace(note, trouble(error)), signal);
   return {
     title: 'Intentions', stop: rows.stop,
     node: h('div', null, heading('Intentions', link('intentions/create', 'Create intention'), can ? deny : h('span.dim', null, 'Requires intentions = "write" for the destination.')),
-      h('p.dim', null, 'The matching intention with the highest precedence applies. An exact name outranks a wildcard (*), and the destination outranks the source.'), note, rows.node),
+      h('p.dim', null, 'The matching intention with the highest precedence applies. An exact name outranks a wildcard (*), and the destination outranks the source. ', usual), note, rows.node),
   };
 }
 

@@ -194,6 +194,7 @@ async function tree(folder, { signal, again }) {
   const can = !replica && (await may('key', 'write', folder));
   const remove = guarded(note, async () => {
     const all = names(await found(read(`kv/${around(folder)}`, { keys: '' }), []), folder, true);
+    if (!all.length) throw new Error(`Nothing to delete: there are no keys under ${folder} that your token can list.`);
     // Show no CLI command for unusual names: the CLI strips a leading slash, and would delete other keys.
     const command = ODD.test(folder) ? '' : ` CLI equivalent: consul kv delete -recurse ${quoted(folder)}`;
     const count = counted(all.length);
@@ -336,7 +337,7 @@ async function edit(key, { signal, again }) {
       entry = now;
       life.value = life.defaultValue = left(entry);
       describe();
-      return saved(note);
+      return same ? saved(note, 'Nothing to save: the key is unchanged.') : saved(note);
     }
     await changed('Overwrite', () => save(value));
   }

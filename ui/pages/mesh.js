@@ -5,11 +5,11 @@ import { service } from '../address.js';
 import { scope, settings } from '../api.js';
 import { h, input, mark, quantity, replace, select as chooser, trouble } from '../dom.js';
 import { list } from '../list.js';
-import { EDGES_MAX, NODES_MAX, access, connections, join, select } from '../graph-model.js';
+import { EDGES_MAX, NODES_MAX, access, connections, join, samplesOf, select } from '../graph-model.js';
 import { draw, legend, where } from '../graph-view.js';
-import { elsewhere, measured, ofNamespace, shown } from '../metrics.js';
+import { elsewhere, measured, ofNamespace, shown, trend } from '../metrics.js';
 import { mesh, steady } from './services.js';
-import { LOOK, decision } from './service.js';
+import { LOOK, curves, decision } from './service.js';
 
 /** @typedef {import('../graph-model.js').Call} Call */
 /** @typedef {import('../graph-model.js').Connection} Connection */
@@ -35,6 +35,35 @@ const omissions = ({ edges, hidden }, seen, filtered) => [
   (hidden.implied > 0 || seen.Graph.ImpliedOmitted) && 'Connections that only a wildcard intention or the default policy allows are drawn when they carry traffic.',
   filtered && 'Some services or routes are hidden because your token cannot read them.',
 ];
+
+/**
+ * The card with the chart of the chosen edge or service.
+ * @param {(ends: import('../graph-model.js').Ends, signal: AbortSignal) => Promise<import('../metrics.js').Series>} load @param {AbortSignal} signal
+ */
+function chartCard(load, signal) {
+  const [title, body] = [h('strong'), h('div')];
+  const node = h('section.card.trend', { 'aria-label': 'Traffic of the last minutes', hidden: true }, title, h('button.quiet', { type: 'button', 'aria-label': 'Close the chart', click: () => choose() }, '✕'), body);
+  /** @type {import('../graph-view.js').Subject | undefined} */
+  let subject;
+  let loading = new AbortController();
+  async function refresh() {
+    loading.abort();
+    loading = new AbortController();
+    const own = AbortSignal.any([signal, loading.signal]);
+    if (!subject) return;
+    const content = await load(subject.ends, own).then((series) => curves(series) ?? h('p.dim', null, series.data?.length ? 'Too few measurements for a chart yet.' : 'No traffic in the last minutes.'), trouble);
+    if (!own.aborted) replace(body, content);
+  }
+  /** @param {typeof subject} [next] nothing closes the card */
+  function choose(next) {
+    subject = next;
+    node.hidden = !next;
+    replace(title, next?.title);
+    replace(body, h('p.dim', null, 'Loading…'));
+    refresh();
+  }
+  return { node, choose, refresh };
+}
 
 /** @param {import('../main.js').Context} context */
 export function show({ signal }) {
@@ -63,13 +92,17 @@ export function show({ signal }) {
     empty: 'No connections between mesh services. Define upstreams in their proxy registrations.',
   });
   const same = steady((/** @type {Connection} */ c) => c.id);
+  const chart = chartCard(async (ends, own) => {
+    if (!seen || traffic === UNMEASURED) throw new Error('Metrics are not available.');
+    return trend(samplesOf(join(seen, traffic, here, part), traffic, here, ends), here.dc, window.value, own);
+  }, signal);
 
   /** @param {ReturnType<typeof select>} graph */
   function paint(graph) {
     const text = JSON.stringify([graph.nodes, graph.edges]);
     if (text === drawn) return;
     drawn = text;
-    const made = graph.edges.length ? draw(graph, remarks.clientWidth - 2) : undefined;
+    const made = graph.edges.length ? draw(graph, remarks.clientWidth - 2, live ? chart.choose : undefined) : undefined;
     const link = canvas.contains(document.activeElement) && document.activeElement?.getAttribute('href');
     canvas.replaceChildren(made?.picture ?? '');
     edges.replaceChildren(made?.rows ?? '');
@@ -84,7 +117,7 @@ export function show({ signal }) {
     size.textContent = `${quantity(graph.nodes.length, 'services')}, ${quantity(graph.edges.length, 'edges')}${graph.hidden.limit ? ` (${graph.hidden.limit} more cut off)` : ''}`;
     const why = live ? traffic !== UNMEASURED && !graph.measured && 'Prometheus reports no traffic in this window.'
       : measured() ? 'Traffic is shown only for the local datacenter.' : 'Set ui_config.metrics_provider = "prometheus" and metrics_proxy to see traffic.';
-    remarks.textContent = [...omissions(graph, seen, part), why].filter(Boolean).join(' ');
+    remarks.textContent = [graph.measured && 'Click an edge or a service for a chart of its traffic.', ...omissions(graph, seen, part), why].filter(Boolean).join(' ');
     const names = [...new Set(['', ...seen.Graph.Nodes.map((n) => n.Name), focused])];
     if (names.join() !== [...focus.options].map((o) => o.value).join() || !focus.length) {
       replace(focus, names.map((name) => h('option', { value: name, selected: name === focused }, name || 'All services')));
@@ -110,6 +143,7 @@ export function show({ signal }) {
         replace(note, trouble(`Metrics unavailable: ${error instanceof Error ? error.message : error}`));
       }
       update();
+      if (!document.hidden) chart.refresh();
       await new Promise((done) => setTimeout(done, Math.min(LOOK, seconds * 250)));
     }
   }
@@ -136,7 +170,7 @@ export function show({ signal }) {
   return {
     title: 'Mesh',
     node: h('div', null, h('h1', null, 'Mesh'), h('div.bar', { change }, focus, live && [window, h('label', null, idle, ' Show idle edges')], size), canvas, legend(), remarks, note,
-      h('details', null, h('summary', null, 'The graph as a table'), edges), h('h2', null, 'Connections'), calls.node),
+      h('details', null, h('summary', null, 'The graph as a table'), edges), h('h2', null, 'Connections'), calls.node, chart.node),
     stop: calls.stop,
   };
 }

@@ -42,16 +42,32 @@ function all(signal) {
   return { title: 'Nodes', node: h('div', null, h('h1', null, 'Nodes'), note, rows.node), stop: rows.stop };
 }
 
-/** @typedef {{ ID: string, Service: string, Port?: number, Tags?: string[] }} Instance */
+/** @typedef {{ ID: string, Service: string, Port?: number, Tags?: string[], Proxy?: { DestinationServiceID?: string }, health: string }} Instance */
+
+/**
+ * Gives each instance the status of the worst check of itself, its sidecar and its node.
+ * @param {{ Services: Omit<Instance, 'health'>[], Checks: import('./service.js').Check[] }} node @returns {Instance[]}
+ */
+function withHealth({ Services, Checks }) {
+  const served = new Map(Services.map((s) => [s.ID, s.Proxy?.DestinationServiceID]));
+  /** By instance; `''` for the node. @type {Map<string, string>} */
+  const bad = new Map();
+  const of = (/** @type {string} */ id) => bad.get(id) ?? 'passing';
+  for (const { ServiceID, Status } of Checks) {
+    for (const id of [ServiceID, served.get(ServiceID) || ServiceID]) if (worse(Status) > worse(of(id))) bad.set(id, Status);
+  }
+  return Services.map((s) => ({ ...s, health: worse(of('')) > worse(of(s.ID)) ? of('') : of(s.ID) }));
+}
 
 /** A virtualized list, since a node of external services may have thousands of instances. @returns {ReturnType<typeof list<Instance>>} */
 const instanceList = () => list({
   name: 'instances',
   key: (s) => s.ID,
   text: (s) => [s.Service, s.ID, s.Port, ...(s.Tags || [])].join(' '),
-  columns: [{ title: 'Service' }, { title: 'ID' }, { title: 'Port', width: '5rem' }, { title: 'Tags', width: '30%' }],
-  row: (s) => [h('strong', null, service(s.Service)), h('span.dim', null, s.ID), s.Port, tagLine(s.Tags || [], href(`services/${encode(s.Service)}/tags`))],
-  orders: { service: (a, b) => (a.Service < b.Service ? -1 : 1), port: (a, b) => (a.Port ?? 0) - (b.Port ?? 0) },
+  columns: [{ title: 'Health', width: '7.5rem' }, { title: 'Service' }, { title: 'ID' }, { title: 'Port', width: '5rem' }, { title: 'Tags', width: '30%' }],
+  row: (s) => [mark(s.health), h('strong', null, service(s.Service)), h('span.dim', null, s.ID), s.Port, tagLine(s.Tags || [], href(`services/${encode(s.Service)}/tags`))],
+  words: { status: (s, value) => s.health === value },
+  orders: { health: (a, b) => worse(b.health) - worse(a.health) || (a.Service < b.Service ? -1 : 1), service: (a, b) => (a.Service < b.Service ? -1 : 1), port: (a, b) => (a.Port ?? 0) - (b.Port ?? 0) },
 });
 
 /** The round-trip time in milliseconds, estimated from network coordinates. @param {any} a @param {any} b */
@@ -93,7 +109,7 @@ export async function show({ rest, signal, again }) {
   const body = h('div', null, above, h('h2', null, 'Service instances'), instances.node, below);
   live(`internal/ui/node/${encode(name)}`, {}, (found) => {
     renew(above, summary(found));
-    instances.show(same(found.Services));
+    instances.show(same(withHealth(found)));
     renew(below, details(found));
   }, (error) => replace(body, trouble(error)), signal);
   return { title: name, node: h('div', null, h('p.crumbs', null, link('nodes', 'Nodes')), h('h1', null, name), body), stop: instances.stop };

@@ -6,6 +6,7 @@ import { live, login, may, read } from '../api.js';
 import { h, mark, quantity, replace, table, time, trouble, worse } from '../dom.js';
 import { checker, severity } from '../entry-status.js';
 import { access } from '../graph-model.js';
+import { doctor } from './doctor.js';
 import { renew } from './service.js';
 import { health, withSidecars } from './services.js';
 
@@ -96,12 +97,13 @@ function nodeStatuses(nodes, failing) {
   return nodes.map((one) => worst.get(one.Node) ?? 'passing');
 }
 
-/** @param {import('../main.js').Context} context */
-export async function show({ signal }) {
+/** Everything below the findings. @param {AbortSignal} signal */
+async function details(signal) {
   const tiles = { servers: tile('Servers'), nodes: tile('Nodes'), services: tile('Services'), calls: tile('Mesh connections'), problems: tile('Config problems') };
   const [checks, raft, note, hold, below] = [h('div'), h('div'), h('div'), h('div'), h('div')];
   // Responses to anonymous requests do not indicate ACL filtering, so check the permissions.
   const everything = (await Promise.all([may('node', 'read'), may('service', 'read')])).every(Boolean);
+  signal.throwIfAborted();
   /** @type {{ failing?: Check[], complete?: boolean, nodes?: { Node: string }[], services?: import('./services.js').Service[] }} */
   const seen = {};
   /** @param {typeof seen} news */
@@ -136,5 +138,13 @@ export async function show({ signal }) {
   // The section on the servers reports the same errors, such as a missing leader.
   showHold(hold, signal).catch(() => {});
   const summary = h('ul.tiles', { 'aria-label': 'Summary' }, Object.values(tiles).map((one) => one.node));
-  return { title: 'Overview', node: h('div', null, h('h1', null, 'Overview'), summary, note, hold, below, h('h2', null, 'Servers'), raft, h('h2', null, 'Health checks'), checks) };
+  return [summary, note, hold, below, h('h2', null, 'Servers'), raft, h('h2', null, 'Health checks'), checks];
+}
+
+/** @param {import('../main.js').Context} context */
+export function show({ signal }) {
+  // The details wait for the token's permissions, which may need a leader. The findings must not.
+  const rest = h('div', null, h('p.dim', null, 'Loading…'));
+  details(signal).then((parts) => replace(rest, parts), (error) => signal.aborted || replace(rest, trouble(error)));
+  return { title: 'Overview', node: h('div', null, h('h1', null, 'Overview'), doctor(signal), rest) };
 }

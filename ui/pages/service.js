@@ -4,7 +4,7 @@
 import { encode, go, href, link, node, service } from '../address.js';
 import { live, may, optional, read, scope, settings } from '../api.js';
 import { around, elsewhere, known } from '../metrics.js';
-import { confirmed, copy, facts, h, mark, replace, svg, table, time, trouble, worse } from '../dom.js';
+import { confirmed, copy, facts, h, mark, quantity, replace, svg, table, time, trouble, worse } from '../dom.js';
 import { addressOf } from '../entries.js';
 import { GATEWAYS, followGateway } from './gateway.js';
 import { actionMark, destinationOf, from, setAction } from './intentions.js';
@@ -200,18 +200,20 @@ function routing(chain) {
 }
 
 /** Charts of the last minutes, with one line per label. @param {import('../metrics.js').Series} series */
-function curves({ data = [], labels = {}, unitSuffix = '' }) {
+export function curves({ data = [], labels = {}, unitSuffix = '' }) {
   const names = Object.keys(labels).filter((label) => label !== 'Total');
   if (data.length < 2 || !names.length) return null;
   const [wide, high] = [240, 48];
   const value = (/** @type {Record<string, number>} */ point, /** @type {string} */ label) => Number(point[label]) || 0;
-  const most = Math.max(...data.flatMap((point) => names.map((label) => value(point, label)))) || 1;
+  const peak = Math.max(...data.flatMap((point) => names.map((label) => value(point, label))));
   const [from, to] = [data[0].time, data[data.length - 1].time];
-  const line = (/** @type {string} */ label) => data.map((point) => `${(((point.time - from) / (to - from || 1)) * wide).toFixed(1)},${(high - (value(point, label) / most) * (high - 4) - 2).toFixed(1)}`).join(' ');
+  const line = (/** @type {string} */ label) => data.map((point) => `${(((point.time - from) / (to - from || 1)) * wide).toFixed(1)},${(high - (value(point, label) / (peak || 1)) * (high - 4) - 2).toFixed(1)}`).join(' ');
   const last = data[data.length - 1];
-  const text = names.map((label) => `${label} ${value(last, label).toFixed(1)}${unitSuffix}`).join(', ');
-  return h('figure.curves', null, svg('svg', { viewBox: `0 0 ${wide} ${high}`, role: 'img', 'aria-label': `Last ${Math.round((to - from) / 60_000)} minutes: ${text}` },
-    names.map((label, i) => svg('polyline', { class: `curve-${i}`, points: line(label) }, svg('title', null, labels[label])))), h('figcaption.dim', null, text));
+  const words = names.map((label) => `${label} ${value(last, label).toFixed(1)}${unitSuffix}`);
+  const span = `Last ${quantity(Math.ceil((to - from) / 60_000), 'minutes')}`;
+  return h('figure.curves', null, svg('svg', { viewBox: `0 0 ${wide} ${high}`, role: 'img', 'aria-label': `${span}: ${words.join(', ')}` },
+    names.map((label, i) => svg('polyline', { class: `curve-${i}`, points: line(label) }, svg('title', null, labels[label])))),
+    h('figcaption', null, words.map((word, i) => [i > 0 && ', ', h(`span.curve-${i}`, null, word)]), h('small', null, `${span}, peak ${peak.toFixed(1)}${unitSuffix}`)));
 }
 
 /** Shows the traffic metrics beside each call. @param {string} name @param {string} protocol @param {Element} body @param {Element} note @param {AbortSignal} signal */
@@ -231,19 +233,21 @@ async function numbers(name, protocol, body, note, signal) {
 }
 
 /**
- * Lists a service's proxies. Shows a status only for the proxies that this agent configures.
- * @param {Instance[]} rows @param {any[]} known
+ * Lists a service's proxies with their health in the catalog. Only the agent that configures a proxy knows the state of its configuration.
+ * @param {Instance[]} rows @param {any[] | null} known the proxies of this agent, if it tells them @param {string} [own] this agent's node
  */
-function proxies(rows, known) {
+function proxies(rows, known, own) {
   if (!rows.length) return h('p', null, 'No proxy is registered for this service, so it is not in the service mesh.');
-  return table(['Proxy', 'Node', 'Address', 'Upstreams', 'Configuration', 'Certificate expires'], rows.map((row) => {
-    const found = known.find((p) => p.ID === row.Service.ID && p.Node === row.Node.Node);
+  return table(['Health', 'Proxy', 'Node', 'Address', 'Upstreams', 'Configuration', 'Certificate expires'], rows.map((row) => {
+    const found = known?.find((p) => p.ID === row.Service.ID && p.Node === row.Node.Node);
     const lacks = found?.Refused || [];
-    const state = !found ? h('span.dim', null, 'not connected to this agent') : lacks.length
+    const absent = !known || !own ? h('span.dim', null, 'not known here') : row.Node.Node === own ? mark('warning', 'not connected') : h('span.dim', null, 'managed by another agent');
+    const health = [mark(worst(row.Checks)), row.Checks.filter((c) => c.Status !== 'passing').map((c) => h('span.reason', null, c.Name))];
+    const state = !found ? absent : lacks.length
       ? [mark('critical', 'incomplete'), h('ul', null, lacks.map((/** @type {any} */ r) => h('li', null, `${r.Type} ${r.Name}: ${r.Reason}`)))]
       : [mark(found.Current ? 'passing' : 'warning', found.Current ? 'in sync' : 'updating'), ' ', h('small.dim', null, Object.entries(found.Resources).map(([kind, n]) => `${n} ${kind}`).join(', '), found.BuiltIn ? ' · built-in proxy' : found.EnvoyVersion && ` · Envoy ${found.EnvoyVersion}`)];
     const upstreams = (row.Service.Proxy?.Upstreams || []).map((/** @type {any} */ u) => `${u.DestinationName}${u.DestinationPeer ? ` (peer ${u.DestinationPeer})` : ''} at ${u.LocalBindSocketPath || at(u.LocalBindAddress || '127.0.0.1', u.LocalBindPort)}`);
-    return [row.Service.ID, node(row.Node.Node), place(row), upstreams.join(', '), state, found?.CertificateEnd && time(found.CertificateEnd)];
+    return [health, row.Service.ID, node(row.Node.Node), place(row), upstreams.join(', '), state, found?.CertificateEnd && time(found.CertificateEnd)];
   }), 'Proxies');
 }
 
@@ -316,9 +320,10 @@ export async function show({ rest, signal }) {
     const again = setInterval(() => !document.hidden && known() && !elsewhere() && look?.(), LOOK);
     signal.addEventListener('abort', () => clearInterval(again));
   } else if (tab === 'proxies') {
+    const own = read('agent/self', { dc: undefined, ns: undefined, partition: undefined }, signal).then((self) => self.Config.NodeName, () => undefined);
     live(`changes/connect/${encode(name)}`, {}, async (/** @type {Instance[]} */ rows) => {
-      const known = await read('agent/connect/proxies', { dc: undefined }, signal).catch(() => []);
-      renew(body, proxies(rows, known));
+      const known = elsewhere() ? null : await read('agent/connect/proxies', { dc: undefined }, signal).catch(() => null);
+      renew(body, proxies(rows, known, await own));
     }, fail, signal);
   } else if (tab === 'intentions') {
     live('connect/intentions', {}, (rows) => renew(body, intentions(rows, name)), fail, signal);

@@ -94,12 +94,12 @@ async function asTheyWere(t) {
   await put('kv/kept/presence?ttl=15s', 'here');
   await goto('kv/kept/presence/edit');
   await button('Save');
-  await sees('✓ Saved');
+  await sees('Nothing to save');
   await put('kv/kept/ends?flags=18446744073709551615', '\ufeffone\r\ntwo\nthree\r\n');
   await goto('kv/kept/ends/edit');
   await sees('18446744073709551615');
   await button('Save');
-  await sees('✓ Saved');
+  await sees('Nothing to save');
   assert.equal((await stored(t))['kept/ends'], '\ufeffone\r\ntwo\nthree\r\n');
   assert.match(await json(), /"Flags": ?18446744073709551615\b/);
   await t.write('\ufeffone\ntwo\nand a half\nthree\n');
@@ -303,7 +303,7 @@ async function intentions(t) {
   await holds(t, 'select[name=action]', 'deny');
   await page.locator('select[name=action]').fill('allow');
   await button('Save');
-  await sees('Deny by default');
+  await sees('highest precedence applies');
   assert.equal((await stored()).Action, 'allow');
 }
 

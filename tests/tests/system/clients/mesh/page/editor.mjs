@@ -35,6 +35,24 @@ export async function editor({ page, goto, sees, click, button, put, write, ever
   await page.select('select[name=format]', 'JSON');
   await sees('Line 1, column 1: Invalid symbol');
 
+  // The history explains how to get one, and asks before a revert replaces a value.
+  await button('History');
+  await sees("praetor kv history enable 'code/'");
+  await button('Close');
+  await put('kv-history/prefix/code/', '');
+  await put('kv/code/app.yaml', 'port: 81');
+  await put('kv/code/app.yaml', 'port: 82');
+  await button('History');
+  await button('Compare');
+  await page.waitForSelector('.diff ins::-p-text(+port: 81)');
+  await button('Revert to this version');
+  await sees('Revert this key?');
+  const stored = async () => (await fetch(new URL('v1/kv/code/app.yaml?raw', OPEN))).text();
+  assert.equal(await stored(), 'port: 82');
+  await button('Revert');
+  await page.waitForSelector('dialog', { hidden: true });
+  assert.equal(await stored(), 'port: 81');
+
   await goto('kv/create');
   await write('service {\n  port =\n}');
   await sees('Line 2, column 8: Expected a value after =');

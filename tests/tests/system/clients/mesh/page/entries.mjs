@@ -1,6 +1,6 @@
 // Config entries, gateways, and the pages that show their effect.
 import assert from 'node:assert/strict';
-import { as, played } from './outages.mjs';
+import { as, json, played } from './outages.mjs';
 
 /** @typedef {Record<string, any>} Tools the browser and its helpers */
 
@@ -154,6 +154,46 @@ async function several(t) {
   assert.equal(left, right);
 }
 
+/** HCL is read as `config write` reads it, and an ambiguous text is refused. @param {Tools} t */
+async function inHcl(t) {
+  await open(t, 'config-entries/create');
+  for (const [text, wanted] of [
+    ['Kind = "mesh"\n\nkind = "mesh"', 'Line 3: kind is set twice'], ['{"Kind": "a",\n"Name": "b", "name": "c"}', 'Line 2: "name" is set twice'],
+    ['Kind = "mesh"\nTLS {\n  a = 5s\n}', 'Line 3: 5s is not a decimal number'],
+  ]) {
+    await review(t, /[^]*/, text);
+    await t.sees(wanted);
+  }
+  await review(t, /[^]*/, `# Two blocks are a list.
+    kind = "service-resolver", name = "hcl"
+    Subsets "v1" { Filter = "Service.Meta.v == \\"1\\"" }
+    Subsets "v2" { OnlyPassing = true }
+    Failover = { "*" = { Datacenters = ["dc2"] } }`);
+  await save(t);
+  const { Subsets, Failover } = JSON.parse(await stored(t, 'service-resolver/hcl'));
+  assert.deepEqual([Subsets.v1.Filter, Subsets.v2.OnlyPassing, Failover['*'].Datacenters], ['Service.Meta.v == "1"', true, ['dc2']]);
+}
+
+/** An edge and a service of the graph show a chart of their own calls. @param {Tools} t */
+async function charts(t) {
+  const metric = { consul_source_service: 'front', consul_source_namespace: 'mall', consul_destination_full_target: 'basket.mall.dc1.internal.domain' };
+  /** @type {(string | null)[]} */
+  const ranges = [];
+  const prometheus = (/** @type {string} */ path, /** @type {URLSearchParams} */ query) => {
+    if (path.endsWith('/query_range')) return ranges.push(query.get('query')), json({ data: { result: [{ metric: { envoy_response_code: '503' }, values: [[0, '4'], [120, '2']] }] } });
+    return path.endsWith('/query') && json({ data: { result: query.get('query')?.includes('upstream_rq_completed') ? [{ metric, value: [0, '2'] }] : [] } });
+  };
+  await played(t, prometheus, async () => {
+    await open(t, 'mesh');
+    await t.click('.edge .rate');
+    await t.sees(/front → basket\s[^]*Errors 2.0\/s\s+Last 2 minutes, peak 4.0\/s/);
+    assert.match(ranges[0] ?? '', /source_service=~"front".*full_target=~"basket\\\\.mall/);
+    await t.accessible('chart');
+    await t.click('.node[aria-label=basket] > .head > div + div');
+    await t.sees(/To basket\s[^]*Errors 2.0/);
+  });
+}
+
 /** Data that failed to load or is hidden is not reported as healthy. @param {Tools} t */
 async function unknown(t) {
   await played(t, (path) => path.startsWith('config-') && { status: 500, body: 'out of order' }, async () => {
@@ -173,9 +213,11 @@ async function unknown(t) {
 export async function entries(t) {
   await setUp(t);
   await agreement(t);
+  await charts(t);
   await repair(t);
   await planned(t);
   await createAndDelete(t);
   await several(t);
+  await inHcl(t);
   await unknown(t);
 }

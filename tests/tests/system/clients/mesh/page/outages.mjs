@@ -1,7 +1,7 @@
 // The UI's behavior when the agent or cluster fails or responses are slow or partial, and how it preserves the user's work.
 import assert from 'node:assert/strict';
 
-const json = (body, status = 200, headers = {}) => ({ status, headers, contentType: 'application/json', body: JSON.stringify(body) });
+export const json = (body, status = 200, headers = {}) => ({ status, headers, contentType: 'application/json', body: JSON.stringify(body) });
 
 /**
  * Simulates a failing agent. `answer` gets each request's path (relative to `/v1/` for the API) and query.
@@ -101,6 +101,47 @@ async function failedServer(t) {
   });
 }
 
+/** The findings do not wait for the rest of the overview, and what was not examined is not called healthy. */
+async function findings(t) {
+  const Occurrences = [{ Node: 'far', Partition: 'default', Evidence: '<b>98 % used</b>', Seconds: 300 }];
+  const finding = { Kind: 'disk', Severity: 'critical', Datacenter: 'dc2', Summary: 'A disk is full', Count: 3, Occurrences, Affects: 'Writes', NextStep: 'Free `data_dir`' };
+  const Unknown = [{ Datacenter: 'dc1', Subject: 'peers', Reason: 'no permission' }];
+  const report = (Status, more) => json({ Status, Findings: [], Unknown: [], Datacenters: [{ Name: 'dc1' }], ...more });
+  let answer = report('critical', { Findings: [finding], Unknown });
+  const leaderless = { status: 500, body: 'No cluster leader' };
+  await played(t, (path) => (path === 'operator/doctor' ? answer : path.startsWith('internal/') && leaderless), async () => {
+    await t.goto('overview', t.CLOSED);
+    await t.sees(/critical\s*A disk is full dc2\s+far: <b>98 % used<\/b> \(for 5 min\)\s+and 2 more\s+Affects\s+Writes\s+Next step\s+Free data_dir[^]*1 thing could not/);
+    await t.page.waitForSelector('.doctor a[href$="/dc2/nodes/far"]');
+    await t.everyLook('findings');
+    for (const [next, wanted] of [[report('unknown', { Unknown }), 'peers (dc1): no permission'], [leaderless, 'Faults are unknown'], [report('passing'), 'No faults found in dc1']]) {
+      answer = next;
+      await t.click('nav a[href$="/overview"]');
+      await t.sees(wanted);
+      assert.equal(Boolean(await t.page.$('.doctor .passing')), wanted.startsWith('No faults'));
+    }
+  });
+}
+
+/** A lost datacenter and a failing gateway are not green, and neither is what the token cannot see. */
+async function lostDatacenter(t) {
+  const gateway = (Address, Status) => ({ Node: { Address }, Service: { Port: 8443 }, Checks: [{ Status }] });
+  const lost = { Name: 'dc2', Servers: 1, Alive: 0, Reachable: false, RoundTripMs: null, AnsweredMsAgo: null, LastError: 'connection refused', Gateways: [] };
+  const answers = {
+    'catalog/datacenters': json(['dc1', 'dc2']),
+    'operator/federation': json({ Datacenter: 'dc1', Datacenters: [lost] }),
+    'internal/federation-states/mesh-gateways': json({ dc1: [gateway('192.0.2.1', 'critical')], dc2: [gateway('192.0.2.2', 'passing')] }),
+  };
+  await played(t, (path) => answers[path], async () => {
+    await t.goto('datacenters');
+    await t.sees(/critical\s+192.0.2.1:8443\s+dc2\s+✕\s+unreachable\s+0 of 1 server alive in gossip\s+connection refused\s+–\s+unknown\s+192.0.2.2/);
+    answers['operator/federation'] = { status: 403, body: 'Permission denied' };
+    await t.click('nav a[href$="/datacenters"]');
+    await t.sees(/192.0.2.2[^]*requires operator = "read"/);
+    assert.equal(await t.page.$('main .passing'), null);
+  });
+}
+
 /** The overview names a service that is below its minimum, and says when it cannot find out. */
 async function belowMinimum(t) {
   await t.put('agent/service/register', { Name: '0-scarce', MinHealthPercent: 50, Check: { Name: 'down', TTL: '1h', Status: 'critical' } });
@@ -168,6 +209,14 @@ async function oneHealth(t) {
   await t.sees(/critical\s+one/);
   await t.goto('nodes/one');
   await t.sees(/one\s+✕\s+critical/);
+  await t.sees(/critical\s+limping\s+limping\s/);
+  // The proxy of another agent has the health of the catalog.
+  const Service = { Kind: 'connect-proxy', Service: 'limping-far', Port: 1, Proxy: { DestinationServiceName: 'limping' } };
+  await t.put('catalog/register', { Node: 'far', Address: '192.0.2.3', Service });
+  await t.goto('services/limping/proxies');
+  await t.sees(/passing\s+limping-far\s.*\s+managed by another agent/);
+  await t.sees(/critical\s+broken\s+limping-sidecar-proxy[^]*not connected/);
+  await t.put('catalog/deregister', { Node: 'far' });
   await t.put('agent/service/deregister/limping', '');
 }
 
@@ -275,7 +324,7 @@ async function unsaved(t) {
   await t.sees('Leave without saving?');
   assert.equal(await text(), 'long thought about');
   await t.button('Leave');
-  await t.sees('Deny by default');
+  await t.sees('highest precedence applies');
   assert.ok(t.page.url().endsWith('/intentions'));
   // There is no prompt after saving.
   await t.click('a[href$="/intentions/create"]');
@@ -301,7 +350,12 @@ async function reason(t) {
   await t.click('[aria-label="asks to answers: allowed. Edit intention"]');
   await t.sees('Connections from asks to answers are allowed by the default policy.');
   await t.button('Cancel');
-  if (before) await t.put(all, { Action: 'deny' });
+  await t.click('nav a[href$="/intentions"]');
+  await t.sees('Deny by default');
+  await t.put(all, { Action: 'deny' });
+  await t.sees('destination are denied');
+  assert.doesNotMatch(await t.text(), /Deny by default/);
+  if (!before) await remove(t, all);
   for (const name of ['asks', 'answers']) await t.put(`agent/service/deregister/${name}`, '');
 }
 
@@ -401,6 +455,8 @@ export async function outages(t) {
   await noLeader(t);
   await silence(t);
   await failedServer(t);
+  await findings(t);
+  await lostDatacenter(t);
   await belowMinimum(t);
   await whereOneIs(t);
   await timesGoOn(t);
