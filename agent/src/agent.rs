@@ -47,6 +47,7 @@ pub struct Agent {
     pub(crate) strict: watch::Receiver<bool>,
     pub(crate) events: Arc<Events>,
     pub(crate) gauges: Arc<Gauges>,
+    pub(crate) doctor: crate::doctor::state::Doctor,
     pub(crate) api_meter: ApiMeter,
     pub(crate) dns: DnsSettings,
     pub(crate) http_client: outbound::Client,

@@ -26,6 +26,8 @@ pub(crate) struct Base {
     pub(crate) tasks: Tasks,
     pub(crate) metrics: Metrics,
     pub(crate) tls: Arc<tls::Tls>,
+    /// Why the changed TLS files cannot be loaded, if they cannot.
+    pub(crate) tls_failure: parking_lot::Mutex<Option<String>>,
     pub(crate) data: Option<DataDir>,
     /// The ACL tokens for the agent's own requests.
     pub(crate) tokens: Tokens,
@@ -52,7 +54,19 @@ impl Base {
         let tls = Arc::new(tls::Tls::load(convert::tls(&config), world.clock.clone())?);
         let tokens = Tokens::new(&config, data.as_ref());
         let config = ArcSwap::from_pointee(config);
-        Ok(Arc::new(Self { config, node_id, server_id, world, tasks, metrics, tls, data, tokens }))
+        let tls_failure = parking_lot::Mutex::default();
+        Ok(Arc::new(Self {
+            config,
+            node_id,
+            server_id,
+            world,
+            tasks,
+            metrics,
+            tls,
+            tls_failure,
+            data,
+            tokens,
+        }))
     }
 
     /// The source address for outbound connections, if a specific bind address is configured.

@@ -17,13 +17,13 @@ const WARN_LIFETIME_DIVISOR: i64 = 5;
 const WARN_INTERVAL_S: i64 = DAY_S;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Expiry {
+pub(crate) enum Expiry {
     Far,
     Near,
     Past,
 }
 
-fn end(cert: &OwnCertificate, now: i64) -> Expiry {
+pub(crate) fn end(cert: &OwnCertificate, now: i64) -> Expiry {
     let left = cert.not_after - now;
     let near = WARN_BEFORE_S.min((cert.not_after - cert.not_before) / WARN_LIFETIME_DIVISOR);
     match left {
@@ -71,6 +71,7 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
             if now != loaded && now == seen && reload_files(&here.tls, &mut failure) {
                 loaded = now.clone();
             }
+            *here.tls_failure.lock() = failure.clone().filter(|_| now != loaded);
             seen = now;
             report_expiry(&here, &mut warnings);
             if let Some(server) = &server {

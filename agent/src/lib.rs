@@ -15,6 +15,7 @@ mod consensus;
 mod convert;
 mod coordinates;
 mod data_dir;
+mod doctor;
 mod duties;
 mod enroll;
 mod error;

@@ -6,7 +6,7 @@ use crate::{
     base::Base,
     certificates,
     connections::Connections,
-    convert, coordinates, duties, enroll,
+    convert, coordinates, doctor, duties, enroll,
     error::StartError,
     events,
     events::Events,
@@ -113,6 +113,11 @@ impl Agent {
                 &connections.datacenters,
                 &requests,
             )),
+            doctor: doctor::state::Doctor::new(
+                requests.authority.clone(),
+                connections.datacenters.clone(),
+                dns_server.clone(),
+            ),
             api_meter: ApiMeter::new(&base.metrics, server.is_some()),
             events: Arc::<Events>::default(),
             gossip,
@@ -151,6 +156,7 @@ impl Agent {
         events::start(base, &gossip.members, &agent.events, &agent.local, service);
         coordinates::start(base, gossip, coordinate_updates, service);
         gauges::start(&agent.gauges);
+        doctor::start(&agent);
         certificates::start(base, agent.server.as_ref());
         if let Some(client) = configured {
             client.start_renewals(&agent, &connections.pool);

@@ -41,6 +41,8 @@ counters! {
     probes_failed,
     /// Probes that were answered over TCP but not over UDP.
     probes_tcp_only,
+    /// Probes that were answered over UDP.
+    probes_udp,
     /// Suspicions that this member raised or confirmed.
     suspicions_raised,
     /// Suspicions about this member that it refuted.

@@ -44,6 +44,7 @@ const PURE: &[(&str, &[&str])] = &[
     ),
     ("mesh-import", &["types", "api", "entries", "k8s-core", "mesh", "pattern", "service-config", "syntax"]),
     ("exemplar", &["types"]),
+    ("diagnosis", &["types"]),
     ("peering", &["types", "catalog", "connect-ca", "service-config"]),
     ("consul-snapshot", &["types", "acl", "api", "catalog", "connect-ca", "entries"]),
 ];
@@ -139,6 +140,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "service-config",
             "connect-ca",
             "config-plan",
+            "diagnosis",
             "consul-snapshot",
             "entries",
             "filter",
@@ -158,7 +160,18 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("leader", &["types", "connect-ca", "faults", "rpc", "runtime", "telemetry", "api"]),
     (
         "membership",
-        &["types", "faults", "federation", "gossip-driver", "leader", "raft", "rpc", "runtime", "telemetry"],
+        &[
+            "types",
+            "diagnosis",
+            "faults",
+            "federation",
+            "gossip-driver",
+            "leader",
+            "raft",
+            "rpc",
+            "runtime",
+            "telemetry",
+        ],
     ),
     (
         "authority",
@@ -225,6 +238,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "entries",
             "config",
             "config-plan",
+            "diagnosis",
             "syntax",
             "connect-ca",
             "demo",

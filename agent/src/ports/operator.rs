@@ -8,6 +8,19 @@ use raft::ServerId;
 use rpc::message::{DeskAnswer, DeskRequest, KeyringOp, KeyringPool};
 use types::{RequestError, SecretToken, Str, Tenancy};
 
+impl Agent {
+    /// The node name of the server with this ID.
+    fn name_of_server(&self, id: &str) -> Option<Str> {
+        // Servers of other datacenters are in the WAN pool, under their long names.
+        let wan = self.gossip.wan.as_ref().map(GossipHandle::members);
+        let members = self.gossip.members.local();
+        let found =
+            members.iter().chain(wan.iter().flat_map(|wan| wan.iter())).find(|m| m.tag("id") == id)?;
+        let long = found.name.strip_suffix(&format!(".{}", found.tag("dc")));
+        Some(Str::new(long.unwrap_or_else(|| node_name(found))))
+    }
+}
+
 impl OperatorPort for Agent {
     fn federation(
         &self,
@@ -25,7 +38,16 @@ impl OperatorPort for Agent {
         token: SecretToken,
     ) -> PortFuture<'_, rpc::message::FormatReport> {
         let datacenter = datacenter.map(Str::new);
-        Box::pin(async move { Ok(self.service.formats(datacenter.as_deref(), &token).await?) })
+        Box::pin(async move {
+            let mut report = self.service.formats(datacenter.as_deref(), &token).await?;
+            for server in &mut report.servers {
+                if let Some(name) = self.name_of_server(&server.name) {
+                    server.name = name;
+                }
+            }
+            report.servers.sort_by(|a, b| a.name.cmp(&b.name));
+            Ok(report)
+        })
     }
 
     fn top(
@@ -35,6 +57,10 @@ impl OperatorPort for Agent {
     ) -> PortFuture<'_, Vec<rpc::message::ServerTop>> {
         let datacenter = datacenter.map(Str::new);
         Box::pin(async move { Ok(self.service.top(datacenter.as_deref(), &token).await?) })
+    }
+
+    fn examine(&self, token: SecretToken) -> PortFuture<'_, http_api::port::Examination> {
+        Box::pin(async move { Self::examine(self, &token).await })
     }
 
     fn raft_leader(&self, datacenter: Option<&str>) -> PortFuture<'_, Str> {
@@ -77,15 +103,6 @@ impl OperatorPort for Agent {
             } else {
                 self.service.raft_configuration(dc.as_deref(), &token).await?
             };
-            // Servers of other datacenters are in the WAN pool, under their long names.
-            let wan = self.gossip.wan.as_ref().map(GossipHandle::members);
-            let members = self.gossip.members.local();
-            let name_of = |id: &str| {
-                let all = members.iter().chain(wan.iter().flat_map(|wan| wan.iter()));
-                let found = all.into_iter().find(|m| m.tag("id") == id)?;
-                let long = found.name.strip_suffix(&format!(".{}", found.tag("dc")));
-                Some(Str::new(long.unwrap_or_else(|| node_name(found))))
-            };
             Ok(RaftConfiguration {
                 index: found.index,
                 servers: found
@@ -94,7 +111,7 @@ impl OperatorPort for Agent {
                     .map(|s| {
                         let id = ServerId(s.id).to_string();
                         RaftServer {
-                            node: name_of(&id).unwrap_or_else(|| Str::new_static("(unknown)")),
+                            node: self.name_of_server(&id).unwrap_or_else(|| Str::new_static("(unknown)")),
                             id: Str::from(id),
                             address: Str::from(s.address.to_string()),
                             leader: s.leader,

@@ -92,6 +92,8 @@ pub(crate) struct Driver {
     events: mpsc::Sender<MemberEvent>,
     user_events: mpsc::Sender<UserEvent>,
     resync: AtomicBool,
+    /// Why the last join failed, if it did.
+    pub(crate) join_failure: Mutex<Option<String>>,
     packets: mpsc::Sender<(SocketAddr, Vec<u8>)>,
     pub(crate) streams_in: Semaphore,
     streams_out: Semaphore,
@@ -123,7 +125,11 @@ fn log_event(config: &DriverConfig, event: &MemberEvent) {
     let partition = config.partition.as_deref();
     match config.pool {
         Pool::Lan => tracing::info!(target: "agent.serf.lan", %member, %addr, partition, "{text}"),
-        Pool::Wan => tracing::info!(target: "agent.serf.wan", %member, %addr, "{text}"),
+        Pool::Wan => {
+            // Behind mesh gateways, a member's address is synthetic, and this tag has the real one.
+            let addr = event.member().tag("wan_addr").parse().unwrap_or(addr);
+            tracing::info!(target: "agent.serf.wan", %member, %addr, "{text}");
+        }
     }
 }
 
@@ -160,6 +166,7 @@ impl Driver {
             events,
             user_events,
             resync: AtomicBool::new(false),
+            join_failure: Mutex::default(),
             packets,
             streams_in: Semaphore::new(STREAMS_IN_MAX),
             streams_out: Semaphore::new(STREAMS_OUT_MAX),

@@ -216,6 +216,10 @@ impl GossipHandle {
     pub async fn rejoin(&self, targets: &[String]) -> Result<usize, JoinError> {
         retry::join(&self.driver, targets, Occasion::Rejoin).await
     }
+    /// The first reason why the last [`Self::join`] failed, if it did.
+    pub fn join_failure(&self) -> Option<String> {
+        self.driver.join_failure.lock().clone()
+    }
     /// Joins and tries again until one target works. Cancel safe.
     ///
     /// # Errors

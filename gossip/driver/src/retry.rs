@@ -93,6 +93,9 @@ pub(crate) async fn join(
             }
         }
     }
+    if occasion == Occasion::Join {
+        *driver.join_failure.lock() = failures.first().filter(|_| joined == 0).cloned();
+    }
     if joined > 0 { Ok(joined) } else { Err(JoinError { failures }) }
 }
 

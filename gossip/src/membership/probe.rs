@@ -188,6 +188,7 @@ impl Core {
         let Some((target, _)) = self.probe.target.filter(|_| self.probe.acks > 0) else { return };
         let tcp_only = self.probe.answered_by_tcp && self.probe.acks == 1;
         self.counters.probes_tcp_only += u64::from(tcp_only);
+        self.counters.probes_udp += u64::from(!tcp_only);
         if self.udp.record(now, target, tcp_only) {
             self.output(Output::UdpBlocked(target.addr()));
         }

@@ -189,6 +189,12 @@ fn two_datacenters_join_through_their_gateways() -> Result<()> {
 
     // Replace the primary's gateway with a new one at the same address.
     one.running = None;
+    let names_the_server = || {
+        two.call("PUT", "/v1/kv/crossing?dc=one", "lost");
+        let log = std::fs::read_to_string(dir.path().join("two.log")).ok()?;
+        log.contains("failed to connect to server-one.one: ").then_some(())
+    };
+    wait_for("an error without a synthetic address", names_the_server).with_context(|| two.log())?;
     one.run_gateway()?;
     crosses(&two, &one, "again")?;
     ensure!(one.tunnels() > 0, "the new gateway carries it");

@@ -24,6 +24,19 @@ pub fn read(text: &str) -> Result<Node, SyntaxError> {
     Ok(node)
 }
 
+/// The members of the top-level object as they are written, with every repetition of a key. `None` if [`read`] fails.
+pub fn members(text: &str) -> Option<Vec<Member>> {
+    let reader = Reader { text, lines: line_starts(text) };
+    let member = |(key, raw): (Cow<'_, str>, &RawValue)| {
+        Some(Member {
+            key: key.to_string(),
+            line: reader.line(raw.get()),
+            value: reader.node(raw.get(), 1).ok()?,
+        })
+    };
+    serde_json::from_str::<Members<'_>>(text).ok()?.0.into_iter().map(member).collect()
+}
+
 /// Returns the parser's error message with a hint. `serde_json` itself does not tell trailing commas, comments and wrong quotes apart.
 fn describe(text: &str, error: &serde_json::Error) -> String {
     let what = without_position(&error.to_string());

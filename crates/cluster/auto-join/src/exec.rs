@@ -29,18 +29,26 @@ pub(crate) async fn lookup(query: &Exec, found: &mut Found) -> Result<(), String
     if !status.success() {
         return Err(format!("the command failed with {status}"));
     }
-    parse(&process::decode_output(&output), found)
+    parse(&query.program, &process::decode_output(&output), found)
 }
 
-fn parse(output: &str, found: &mut Found) -> Result<(), String> {
+fn parse(program: &str, output: &str, found: &mut Found) -> Result<(), String> {
+    let mut invalid = Vec::new();
     for (word, number) in output.trim_start_matches('\u{feff}').split_whitespace().zip(1u32..) {
         // Strip quotes, because a command that ends in `jq` prints quoted strings by default.
         let word = word.trim_matches('"');
         match (word.parse::<IpAddr>(), word.parse::<SocketAddr>()) {
             (Ok(_), _) => found.add(word, None),
             (_, Ok(address)) => found.add(&address.ip().to_string(), Some(address.port())),
-            _ => return Err(format!("word {number} of the output is not an IP address or IP:PORT")),
+            _ => invalid.push(number),
         }
+    }
+    if let Some(first) = invalid.first() {
+        let error = format!("word {first} of the output is not an IP address or IP:PORT");
+        if found.addresses.is_empty() {
+            return Err(error);
+        }
+        tracing::warn!(program, skipped = invalid.len(), "using the other addresses, because {error}");
     }
     Ok(())
 }

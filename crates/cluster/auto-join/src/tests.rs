@@ -299,14 +299,15 @@ fn pods_are_joined_at_their_annotated_port() {
 }
 
 #[tokio::test]
-async fn a_command_gives_all_of_its_addresses_or_none() {
+async fn a_command_that_succeeds_gives_its_valid_addresses() {
     let (host, ..) = host(json!({}));
     let printed = r#"exec=printf '\357\273\27710.0.0.2 "10.0.0.1"\r\n[::1]:9 ::2\n'"#;
     for (entry, expected) in [
         (printed, Ok("10.0.0.1 10.0.0.2 [::1]:9 ::2")),
         ("exec=sh -c 'echo starting >&2; cat; echo 10.0.0.1'", Ok("10.0.0.1")),
         ("exec=true", Ok("")),
-        ("exec=echo 10.0.0.1 xyzzy", Err("word 2 of the output is not an IP address or IP:PORT")),
+        ("exec=echo 10.0.0.1 None 10.0.0.2", Ok("10.0.0.1 10.0.0.2")),
+        ("exec=echo xyzzy", Err("word 1 of the output is not an IP address or IP:PORT")),
         ("exec=sh -c 'echo 10.0.0.1; exit 3'", Err("the command failed with exit status: 3")),
         ("exec=yes 10.0.0.1", Err("the command printed more than 1048576 bytes")),
         ("exec=/nonexistent", Err("cannot run the command: No such file or directory (os error 2)")),

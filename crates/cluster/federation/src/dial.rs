@@ -309,6 +309,10 @@ impl Tunnels for Dialer {
         is_synthetic(to)
     }
 
+    fn name_of(&self, to: SocketAddr) -> Option<String> {
+        self.target(to).map(|Target { node, datacenter }| format!("{node}.{datacenter}"))
+    }
+
     fn open(&self, to: SocketAddr) -> BoxFuture<'_, Result<Tunnel, Refused>> {
         Box::pin(async move {
             let target =

@@ -119,6 +119,7 @@ pub fn shown(mut member: Member) -> Member {
     member.tags.remove(leader::RELEASE_TAG);
     member.tags.remove(partitions::FALLBACK_TAG);
     member.tags.remove(TAG);
+    member.tags.remove(diagnosis::tag::NAME);
     member.tags.remove(crate::server_tags::IDENTITY_TAG);
     member.tags.remove(crate::server_tags::RESTORED_TAG);
     member.tags.remove(STOPPED_TAG);

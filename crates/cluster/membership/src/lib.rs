@@ -16,5 +16,5 @@ pub mod tags;
 pub use addresses::Addresses;
 pub use gossip_pools::{AmbiguousNode, Deps, GossipPools, PoolSettings, StartError};
 pub use members::Members;
-pub use server_tags::on_new_history;
+pub use server_tags::{on_new_history, set_tags};
 pub use settings::{ServerSettings, Settings};

@@ -105,7 +105,8 @@ pub(crate) fn follow(
     });
 }
 
-async fn set_tags(pool: &GossipHandle, wanted: &[(&'static str, Option<Str>)]) {
+/// Sets or removes some tags of this member, unless it has left.
+pub async fn set_tags(pool: &GossipHandle, wanted: &[(&'static str, Option<Str>)]) {
     let own = pool.local_member();
     if own.status != MemberStatus::Alive
         || wanted.iter().all(|(key, value)| own.tags.get(*key) == value.as_ref())

@@ -84,6 +84,9 @@ pub enum Body {
     Top {
         local: bool,
     },
+    Observe {
+        remote: Option<Str>,
+    },
 }
 
 impl Envelope {
@@ -171,6 +174,7 @@ impl From<Request> for Envelope {
             Request::RenewCertificate { token, csr } => (None, token, Body::RenewCertificate { csr }),
             Request::Formats { datacenter, token, local } => (datacenter, token, Body::Formats { local }),
             Request::Top { datacenter, token, local } => (datacenter, token, Body::Top { local }),
+            Request::Observe { datacenter, token, remote } => (datacenter, token, Body::Observe { remote }),
             Request::As { token, request } => return Self { token, ..Self::from(*request) },
         };
         Self { datacenter, token, body }
@@ -196,6 +200,7 @@ impl Body {
             | Self::Peering(_)
             | Self::RenewCertificate { .. }
             | Self::Formats { .. }
+            | Self::Observe { .. }
             | Self::Top { .. } => true,
             Self::ReadPoint
             | Self::Status
@@ -249,6 +254,7 @@ impl From<Envelope> for Request {
             Body::RenewCertificate { csr } => Self::RenewCertificate { token, csr },
             Body::Formats { local } => Self::Formats { datacenter, token, local },
             Body::Top { local } => Self::Top { datacenter, token, local },
+            Body::Observe { remote } => Self::Observe { datacenter, token, remote },
         }
     }
 }

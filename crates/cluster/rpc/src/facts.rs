@@ -238,7 +238,9 @@ impl Body {
             Self::Formats { .. } => {
                 counted(Load::Read, of(Sender::Agent, Any, Needs::One(Resource::Operator, Level::Read)))
             }
-            Self::Top { .. } => of(Sender::Agent, Any, Needs::One(Resource::Operator, Level::Read)),
+            Self::Top { .. } | Self::Observe { .. } => {
+                of(Sender::Agent, Any, Needs::One(Resource::Operator, Level::Read))
+            }
             Self::Desk(request) => match request {
                 DeskRequest::Fire(_) | DeskRequest::FireInPartition { .. } => {
                     counted(Load::Write, once(of(Sender::Agent, Any, Needs::Content)))

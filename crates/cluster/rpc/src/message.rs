@@ -142,6 +142,8 @@ pub enum Request {
     Formats { datacenter: Option<Str>, token: SecretToken, local: bool },
     /// The heaviest callers of the servers of `datacenter`; with `local`, only of this one. Needs format 6.
     Top { datacenter: Option<Str>, token: SecretToken, local: bool },
+    /// What a server of `datacenter` observes; with `remote`, what the servers of that datacenter do. Needs format 6.
+    Observe { datacenter: Option<Str>, token: SecretToken, remote: Option<Str> },
 }
 
 /// What a client agent claims to be. Nothing in it is verified yet.
@@ -439,6 +441,8 @@ pub enum Response {
     AutopilotUpgrade(Box<(AutopilotReport, UpgradeReport)>),
     /// The heaviest callers of each server, by name. Needs format 6.
     Top(Vec<ServerTop>),
+    /// The observation of each server as JSON, or why there is none. Needs format 6.
+    Observations(Vec<Result<Str, Str>>),
 }
 
 /// What travels back for a [`Request`].

@@ -169,14 +169,15 @@ impl Pool {
             Err(e) => Err(e),
         };
         let conn = started.map_err(|e| {
+            let server = self.shown(to);
             if let Refused::Tls(why) = &e {
                 self.tls_failures.send_replace(());
                 if self.refusals.is_news(to, why) {
-                    tracing::warn!("no rpc connection to {to}: {why}");
+                    tracing::warn!("no rpc connection to {server}: {why}");
                 }
             }
             RequestError::Transport {
-                text: Str::from(format!("failed to connect to {to}: {e}")),
+                text: Str::from(format!("failed to connect to {server}: {e}")),
                 sent: false,
             }
         })?;
@@ -189,6 +190,16 @@ impl Pool {
         Ok(conn)
     }
 
+    /// Names a server in a message: by its address, unless that is synthetic.
+    pub(crate) fn shown(&self, to: SocketAddr) -> String {
+        match self.tunnels.as_ref().filter(|t| t.leads_to(to)) {
+            Some(tunnels) => {
+                tunnels.name_of(to).unwrap_or_else(|| "a server of another datacenter".to_owned())
+            }
+            None => to.to_string(),
+        }
+    }
+
     /// Closes `conn` when its server stops responding.
     fn keep_alive(&self, conn: &Arc<Conn>, to: SocketAddr, channel: Channel) {
         if faults::on(faults::Fault::WatchOnSilentServer) {
@@ -196,6 +207,7 @@ impl Pool {
         }
         let (stop, watched) = (conn.stop_signal(), keepalive::watch(Arc::downgrade(conn)));
         let tunnels = self.tunnels.clone().filter(|t| t.leads_to(to));
+        let server = self.shown(to);
         self.tasks_of(channel).spawn("rpc keepalive", async move {
             let fell_silent = tokio::select! {
                 biased;
@@ -203,7 +215,7 @@ impl Pool {
                 () = stop.wait() => false,
             };
             if fell_silent {
-                tracing::warn!(server = %to, "closed an rpc connection: the server does not respond");
+                tracing::warn!(%server, "closed an rpc connection: the server does not respond");
                 if let Some(tunnels) = tunnels {
                     tunnels.stalled(to);
                 }

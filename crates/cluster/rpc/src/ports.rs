@@ -112,6 +112,12 @@ pub trait ServerTasks: Send + Sync + 'static {
     fn take_reset_index(&self, expected: u64) -> Option<u64>;
 }
 
+/// Tells what is wrong with an agent.
+pub trait Observer: Send + Sync + 'static {
+    /// This agent's observation as JSON, with only what `reader` may see.
+    fn observe<'a>(&'a self, reader: &'a acl::Caller) -> BoxFuture<'a, Str>;
+}
+
 /// Reads.
 pub trait Reader: Send + Sync + 'static {
     /// Answers `query`, blocking as `options` say. Cancel safe: dropping the future ends the wait everywhere.

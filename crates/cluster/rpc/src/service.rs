@@ -15,6 +15,7 @@ mod format_report;
 mod formats;
 mod freshness;
 mod login;
+mod observations;
 mod older_intentions;
 mod older_routes;
 mod operator;
@@ -59,6 +60,7 @@ use crate::{
 use arc_swap::ArcSwap;
 pub use as_server::AsServer;
 pub use callers::name_of_query;
+pub use observations::PROBE_TIMEOUT;
 use overload::{Governor, current};
 use rand::Rng as _;
 pub use resolve_token::request_tenancy;
@@ -110,6 +112,7 @@ pub struct Service {
     limits: RateLimits,
     client_limits: Option<Arc<ClientLimits>>,
     server_tasks: OnceLock<Arc<dyn ports::ServerTasks>>,
+    observer: OnceLock<Weak<dyn ports::Observer>>,
     access: Access,
     learned: resolve_token::Learned,
     replication: ArcSwap<SecretToken>,
@@ -155,6 +158,7 @@ impl Service {
             snapshots: snapshot::Snapshots::default(),
             limits: RateLimits::default(),
             server_tasks: OnceLock::new(),
+            observer: OnceLock::new(),
             replication: ArcSwap::default(),
             doubts: watch::Sender::default(),
             leader_link: LeaderLink::default(),

@@ -20,6 +20,8 @@ pub struct Tunnel {
 pub trait Tunnels: Send + Sync + 'static {
     /// Whether `to` is a synthetic server address, which can be reached only through a tunnel.
     fn leads_to(&self, to: SocketAddr) -> bool;
+    /// The name of the server with the synthetic address `to`, if it is known.
+    fn name_of(&self, to: SocketAddr) -> Option<String>;
     /// Opens an RPC tunnel. The implementation applies its own timeouts.
     ///
     /// # Errors

@@ -51,6 +51,7 @@ pub(crate) struct Inner {
     pub(crate) runners: Runners,
     pub(crate) prober: Prober,
     pub(crate) signal: SyncSignal,
+    pub(crate) problems: Mutex<crate::problems::SyncProblems>,
     pub(crate) changed: watch::Sender<u64>,
     /// Notifies watchers when a service or check registration changes. Unlike `changed`, it ignores check results.
     pub(crate) registrations: watch::Sender<u64>,
@@ -70,6 +71,7 @@ impl Inner {
             config: Mutex::new(config),
             runners: Runners::default(),
             signal: SyncSignal::default(),
+            problems: Mutex::default(),
             changed: watch::Sender::new(0),
             registrations: watch::Sender::new(0),
             aliases: Aliases::default(),

@@ -13,6 +13,7 @@ mod files;
 mod inner;
 mod persistence;
 mod probe;
+mod problems;
 mod reap;
 mod runner;
 mod state;
@@ -27,6 +28,7 @@ pub use files::{FileDefinitions, LoadError};
 pub use inner::Ports;
 pub use local::{AggregatedHealth, Key, LocalError, NodeIdentity, ScriptPermission, Source};
 pub use outbound::Environment;
+pub use problems::Problems;
 pub use state::LocalState;
 
 #[cfg(test)]

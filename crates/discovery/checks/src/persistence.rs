@@ -222,6 +222,10 @@ impl Persistence {
         written
     }
 
+    pub(crate) fn is_failing(&self) -> bool {
+        self.ledger.lock().is_failing
+    }
+
     fn note_failure(&self, error: &io::Error) {
         if !std::mem::replace(&mut self.ledger.lock().is_failing, true) {
             tracing::error!(%error, "cannot save services and checks in the data directory");

@@ -47,6 +47,13 @@ impl LocalState {
         Ok(Self { inner })
     }
 
+    /// What keeps the catalog or the data directory from matching this state.
+    pub fn problems(&self) -> crate::Problems {
+        let is_unsaved =
+            self.inner.persistence.as_ref().is_some_and(crate::persistence::Persistence::is_failing);
+        self.inner.problems.lock().shown(is_unsaved)
+    }
+
     /// Saves and applies a write of `service` or `check`, and tries to sync it before answering.
     async fn settle(
         &self,

@@ -215,6 +215,7 @@ impl Loop {
     }
 
     fn after(&mut self, outcome: Result<(), RequestError>) {
+        self.inner.problems.lock().ended(&outcome);
         match outcome {
             Ok(()) => {
                 self.retry_at = None;
@@ -264,6 +265,7 @@ impl Loop {
                     self.full_at = Instant::now();
                 }
             }
+            self.inner.problems.lock().twin.clone_from(&found);
             self.twin = found;
         }
         Ok(())
@@ -296,6 +298,7 @@ impl Loop {
             self.late_writes_until = Some(Instant::now() + window);
         }
         self.inner.change(|r| r.compare(&remote));
+        self.inner.problems.lock().compared();
         Ok(())
     }
 
@@ -386,6 +389,7 @@ impl Loop {
             {
                 Ok(_) => {
                     self.inner.registry.lock().acknowledge(op);
+                    self.inner.problems.lock().written(op);
                     report(op.command());
                     return Ok(());
                 }
@@ -429,6 +433,7 @@ impl Loop {
             _ => ("Node info update", "acl.blocked.node.registration"),
         };
         (self.inner.ports.blocked)(metric);
+        self.inner.problems.lock().denied(op);
         tracing::warn!(target: "agent", %error, "{what} blocked by ACLs");
         self.inner.registry.lock().acknowledge(op);
     }
@@ -460,6 +465,7 @@ impl Loop {
             let mut registry = self.inner.registry.lock();
             written.iter().for_each(|op| registry.acknowledge(op));
         }
+        written.iter().for_each(|op| self.inner.problems.lock().written(op));
         written.iter().for_each(|op| report(op.command()));
         Ok(refused)
     }

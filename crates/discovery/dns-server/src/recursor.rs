@@ -65,6 +65,12 @@ pub(crate) struct Recursors {
     hosts: Flights<Key, Option<Arc<[OwnedRecord]>>>,
 }
 
+impl Recursors {
+    pub(crate) fn failing(&self) -> Vec<SocketAddr> {
+        self.health.lock().failing()
+    }
+}
+
 /// Queries are identical if they differ only in their ID and the case of their name. Flags, EDNS options and signatures can all change the
 /// reply, so they count.
 #[derive(Clone, PartialEq, Eq, Hash)]

@@ -169,6 +169,7 @@ pub(crate) fn exceeds(limits: &ClientLimits, source: Source) -> bool {
 }
 
 /// A running DNS interface. Its loops end when the owner of its tasks shuts down.
+#[derive(Clone)]
 pub struct DnsServer {
     addrs: Vec<SocketAddr>,
     pub(crate) shared: Arc<Shared>,
@@ -229,6 +230,13 @@ impl DnsServer {
     /// The limits that a relayed query must pass first, on a server.
     pub fn client_limits(&self) -> Option<&Arc<ClientLimits>> {
         self.shared.limits.as_ref()
+    }
+
+    /// The configured recursors that keep failing.
+    pub fn failing_recursors(&self) -> Vec<SocketAddr> {
+        let mut failing = self.shared.recursors.failing();
+        failing.retain(|to| self.shared.config.load().recursors.contains(to));
+        failing
     }
 
     /// Its totals.

@@ -156,6 +156,16 @@ operations:
     scope: [dc]
     responses:
       "200": FormatReport | The formats.
+  GET /v1/operator/doctor:
+    id: operator_doctor
+    summary: Find out what is wrong
+    about: Not in Consul. It needs no leader, and covers all federated datacenters. See [Find out what is wrong](../how-to/troubleshooting.md).
+    acl: operator:read, and node:read, service:read and peering:read for findings about those. What the token may not read is listed as unknown
+    scope: []
+    params:
+      skip-config: flag | Do not check the config entries, which is the costliest part.
+    responses:
+      "200": DoctorReport | The findings, whatever their severity.
   GET /v1/operator/top:
     id: operator_top
     summary: List the heaviest callers of each server
@@ -358,6 +368,44 @@ objects:
     about: The outcome of accepting a primary datacenter.
     fields:
       Confirmed!: boolean | Whether the primary has that trust domain. False if it is unreachable or has no CA.
+  DoctorReport:
+    about: What is wrong, the likely root cause first.
+    fields:
+      Status!: string | `passing`, `warning`, `critical` or `unknown`.
+      Findings!: DoctorFinding[] | One for each kind and datacenter.
+      Unknown!: DoctorUnknown[] | What could not be examined.
+      Datacenters!: DoctorDatacenter[] | The datacenters that were asked.
+  DoctorFinding:
+    about: The problems of one kind in one datacenter.
+    fields:
+      Kind!: string | A section of the troubleshooting page.
+      Severity!: string | `notice`, `warning` or `critical`.
+      Datacenter!: string | The datacenter that has the problem.
+      Summary!: string | What is wrong.
+      Count!: integer | The number of occurrences.
+      Occurrences!: DoctorOccurrence[] | The first 10 of them.
+      Affects!: string | What does not work because of it.
+      NextStep!: string | What to do.
+  DoctorOccurrence:
+    about: One place that has a problem.
+    fields:
+      Node!: string | The node; empty for a whole datacenter.
+      Partition!: string | The node's partition.
+      Evidence!: string | What was seen.
+      Seconds!: integer | How long it is known to have lasted.
+  DoctorUnknown:
+    about: Something that could not be examined.
+    fields:
+      Datacenter!: string | Its datacenter.
+      Subject!: string | What it is.
+      Reason!: string | The missing permission or answer.
+  DoctorDatacenter:
+    about: A datacenter that was asked.
+    fields:
+      Name!: string | Its name.
+      Servers!: integer | Its servers, whether they have answered or not.
+      Agents!: integer | Its live agents.
+      LastBackupSeconds!: integer? | Time since a snapshot was saved; null if none was since the servers started.
   FormatReport:
     about: The storage formats of a datacenter.
     fields:

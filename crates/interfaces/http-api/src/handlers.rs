@@ -18,6 +18,7 @@ mod config;
 mod config_plan;
 mod connect;
 mod coordinate;
+mod doctor;
 mod event;
 mod explain;
 mod exports;
@@ -308,6 +309,7 @@ pub(crate) const TABLE: &[Route] = routes! {
         Put THERE wait(operator::set_autopilot);
     OPERATOR  "/v1/operator/autopilot/health" => Get THERE wait(operator::autopilot_health);
     OPERATOR  "/v1/operator/autopilot/state" => Get THERE wait(operator::autopilot_state);
+    OPERATOR  "/v1/operator/doctor" => Get THERE wait(doctor::report);
     OPERATOR  "/v1/operator/external-checks" => Get THERE wait(external_checks::list), Delete THERE wait(external_checks::release);
     OPERATOR  "/v1/operator/federation" => Get THERE wait(federation::view);
     OPERATOR  "/v1/operator/federation/primary" => Put THERE wait(federation::accept_primary);

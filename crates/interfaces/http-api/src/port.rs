@@ -225,6 +225,15 @@ pub enum PeerSelector {
     Address(Str),
 }
 
+/// What an agent has learned from the servers of all datacenters.
+#[derive(Clone, Default, Debug)]
+pub struct Examination {
+    /// The answers, the agent's own datacenter first.
+    pub datacenters: Vec<diagnosis::Datacenter>,
+    /// What was not asked.
+    pub unknown: Vec<diagnosis::Unknown>,
+}
+
 /// Raft, autopilot and keyring. `datacenter` is `None` for the agent's own.
 pub trait OperatorPort: Send + Sync + 'static {
     /// How the leader of a datacenter sees the others; with `here` this server.
@@ -246,6 +255,8 @@ pub trait OperatorPort: Send + Sync + 'static {
         datacenter: Option<&str>,
         token: SecretToken,
     ) -> PortFuture<'_, Vec<rpc::message::ServerTop>>;
+    /// Collects what this agent and all servers observe, as far as `token` may read it.
+    fn examine(&self, token: SecretToken) -> PortFuture<'_, Examination>;
     /// `ip:port` of the leader, `""` when there is none.
     fn raft_leader(&self, datacenter: Option<&str>) -> PortFuture<'_, Str>;
     /// `ip:port` of each server of the Raft configuration.

@@ -80,6 +80,8 @@ pub struct CertificateAuthority {
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// The error that currently prevents CA initialization, if any.
     problem: Mutex<Str>,
+    /// Why the last check of Vault failed, if it did.
+    pub(crate) vault_failure: Mutex<Option<String>>,
     /// Notified when a secondary datacenter stores a new CA configuration.
     pub(crate) reconfigured: tokio::sync::Notify,
     /// Wakes the Vault maintenance task after a change or a failure.
@@ -157,6 +159,7 @@ impl CertificateAuthority {
             limit: Limit::default(),
             changing: tokio::sync::Mutex::default(),
             problem: Mutex::default(),
+            vault_failure: Mutex::default(),
             reconfigured: tokio::sync::Notify::new(),
             check_vault: tokio::sync::Notify::new(),
             vault: Connections::new(host_cas),
@@ -188,6 +191,12 @@ impl CertificateAuthority {
                 reason => refused(format!("the certificate authority is not initialized yet: {reason}")),
             }
         })
+    }
+
+    /// Why the CA could not be set up or maintained, when this server last tried as the leader.
+    pub fn failure(&self) -> Option<String> {
+        let problem = Some(self.problem.lock().to_string()).filter(|problem| !problem.is_empty());
+        self.vault_failure.lock().clone().or(problem)
     }
 
     /// Records the CA initialization error to return to clients. Returns whether it differs from the previous error.

@@ -37,6 +37,7 @@ pub(crate) async fn run(authority: &CertificateAuthority) {
             None => initialize(authority).await,
             Some(stored) => check(authority, &stored).await,
         };
+        *authority.vault_failure.lock() = result.as_ref().err().map(ToString::to_string);
         match result {
             Ok(()) => {
                 backoff.reset();

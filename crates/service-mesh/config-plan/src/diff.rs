@@ -8,6 +8,8 @@ use types::entry::ConfigEntry;
 /// Keys that identify an entry, or that the servers set.
 const NOT_CONTENT: [&str; 8] =
     ["Kind", "Name", "Namespace", "Partition", "Hash", "CreateIndex", "ModifyIndex", "Status"];
+/// Keys of an intention source that the legacy intention API sets, and that an entry cannot.
+const LEGACY: [&str; 3] = ["LegacyID", "LegacyCreateTime", "LegacyUpdateTime"];
 const SOURCE_LISTS: [&str; 2] = ["Sources", "DryRunSources"];
 /// The JSON keys that identify an intention source, each with the label that precedes its value in a diff, as in `peer:east`.
 const SOURCE_NAME: [(&str, &str); 5] = [
@@ -32,6 +34,10 @@ pub(crate) fn content(entry: Option<&ConfigEntry>) -> Json {
         serde_json::from_slice(&bytes).unwrap_or_else(|_| Json::from(String::from_utf8_lossy(&bytes)));
     if let Some(fields) = value.as_object_mut() {
         fields.retain(|key, _| !NOT_CONTENT.contains(&key.as_str()));
+    }
+    let sources = value.get_mut("Sources").and_then(Json::as_array_mut).into_iter().flatten();
+    for source in sources.filter_map(Json::as_object_mut) {
+        source.retain(|key, _| !LEGACY.contains(&key.as_str()));
     }
     value
 }

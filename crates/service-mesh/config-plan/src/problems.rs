@@ -46,12 +46,51 @@ pub async fn problems(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Fi
         findings.extend(referent.missing(references, existing));
     }
     findings.extend(of_extensions(cluster, entries).await);
+    findings.extend(missing_authorizers(cluster, entries, &endpoints).await);
     let is_absence =
         |one: &&mut Finding| matches!(one.problem, lint::Problem::MissingTarget | lint::Problem::EmptySubset);
     for finding in findings.iter_mut().filter(is_absence).filter(|_| cluster.is_filtered) {
         finding.message += " (or ACLs hide it)";
     }
     findings.sort();
+    findings
+}
+
+/// Finds the authorizers that have no instance in the mesh, unless a resolver or an upstream may lead elsewhere.
+async fn missing_authorizers(
+    cluster: &Cluster,
+    entries: &[Arc<ConfigEntry>],
+    endpoints: &Endpoints<'_>,
+) -> Vec<Finding> {
+    let resolvers = entries.iter().filter(|entry| entry.kind() == EntryKind::ServiceResolver);
+    let proxies = cluster.instances.iter().filter_map(|row| row.service.proxy.as_ref());
+    let remote = proxies
+        .flat_map(|proxy| &proxy.upstreams)
+        .filter(|one| !one.datacenter.is_empty() && one.datacenter != cluster.datacenter);
+    let elsewhere: BTreeSet<_> =
+        resolvers.map(|entry| &entry.name).chain(remote.map(|one| &one.destination_name)).collect();
+    let mut findings = Vec::new();
+    for entry in
+        entries.iter().filter(|entry| has_extensions(entry) && entry.tenancy.partition() == cluster.partition)
+    {
+        pause().await;
+        for (i, tenancy, name) in mesh::authorizer_services(entry) {
+            let service = ServiceId::new(&tenancy, &name);
+            if tenancy.partition() == cluster.partition
+                && !elsewhere.contains(&name)
+                && !endpoints.has(&service, &Str::default())
+            {
+                findings.push(Finding {
+                    entry: lint::label(entry),
+                    field: format!("EnvoyExtensions[{i}]"),
+                    problem: lint::Problem::MissingTarget,
+                    message: format!(
+                        "the authorizer {service} has no instance with a sidecar or terminating gateway"
+                    ),
+                });
+            }
+        }
+    }
     findings
 }
 

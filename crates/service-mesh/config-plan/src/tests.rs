@@ -389,6 +389,26 @@ fn an_extension_for_another_kind_of_proxy_is_a_problem() {
 }
 
 #[test]
+fn an_authorizer_needs_an_instance_but_no_upstream() {
+    let problems = |name: &str| {
+        let arguments = json!({ "Config": { "HttpService": { "Target": { "Service": { "Name": name } } } } });
+        let list = json!({ "EnvoyExtensions": [{ "Name": "builtin/ext-authz", "Arguments": arguments }] });
+        let plan = write(&cluster(&[]), &[entry("service-defaults", "api", list)]);
+        Vec::from_iter(plan.new_problems.into_iter().map(|one| one.problem.as_str()))
+    };
+    assert_eq!((problems("web"), problems("opa")), (vec![], vec!["missing-target"]));
+}
+
+#[test]
+fn the_id_of_an_intention_is_no_change() {
+    let file = intention("web", "api", json!("allow"));
+    let mut stored = ConfigEntry::clone(&file);
+    let types::entry::EntryBody::ServiceIntentions(body) = &mut stored.body else { panic!("{file:?}") };
+    body.sources[0].legacy_id = "8a5f0c1e-0000-4000-8000-000000000001".into();
+    assert_eq!(write(&cluster(&[Arc::new(stored)]), &[file]).changes[0].action, Action::None);
+}
+
+#[test]
 fn an_authorizer_makes_calls_conditional() {
     let asks = |port: u16| {
         let arguments =

@@ -10,7 +10,10 @@ mod inspect;
 
 pub(crate) use authorizer::CLUSTER as LOCAL_AUTHORIZER;
 pub(crate) use filters::ExtensionContext;
-pub use inspect::{Effect, Extended, check_extensions, extensions, extensions_of, ineffective_extensions};
+pub use inspect::{
+    Effect, Extended, authorizer_services, check_extensions, extensions, extensions_of,
+    ineffective_extensions,
+};
 
 use crate::{
     function,

@@ -53,7 +53,7 @@ use service_config::settings;
 pub use bootstrap::admin_log;
 pub use built_in::IGNORED_SETTING;
 pub use configure::{Configured, configure};
-pub use extensions::{check_extensions, extensions_of, ineffective_extensions};
+pub use extensions::{authorizer_services, check_extensions, extensions_of, ineffective_extensions};
 pub use input::{AgentContext, ExposedChecks, Input, InputSource, InputValue, Proxy, ProxyKind, Version};
 pub use kind::Kind;
 pub use plan::precedence::Precedence;

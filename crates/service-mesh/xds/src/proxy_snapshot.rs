@@ -254,6 +254,11 @@ impl ProxySnapshot {
         self.shared.agent.is_registered(&self.token, &self.proxy).await
     }
 
+    /// Whether the token was deleted or has expired. The agent may go on accepting it from its cache, while the inputs stand still.
+    pub(crate) fn has_lost_token(&self) -> bool {
+        self.inputs.0.values().any(|(subscription, _)| subscription.has_lost_token())
+    }
+
     /// Leaf certificates that cannot be issued or were not renewed in time.
     pub(crate) fn certificate_problems(&self) -> Vec<Refused> {
         let now = i64::try_from(self.shared.clock.unix_ms() / 1000).unwrap_or(i64::MAX);

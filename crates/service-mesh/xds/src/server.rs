@@ -122,7 +122,8 @@ impl Xds {
             }
             let over = Instant::now() >= end;
             let version = snapshot.resources.as_ref().map(version_of);
-            if let (None, Some(version)) = (&question, &version) {
+            if let Some(version) = version.as_ref().filter(|version| question.is_none() || known == *version)
+            {
                 let status = stream::status(&snapshot);
                 let status = ProxyStatus {
                     built_in: true,

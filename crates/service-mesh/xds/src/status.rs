@@ -28,6 +28,8 @@ pub struct ProxyStatus {
     pub id: Str,
     /// The proxy's node.
     pub node: Str,
+    /// The proxy's partition and namespace.
+    pub tenancy: Tenancy,
     /// The service that the proxy represents; empty until the proxy is registered.
     pub service: Str,
     /// The version of Envoy or of the built-in proxy, as `1.36.2`, empty if it reports none.

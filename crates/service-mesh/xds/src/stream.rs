@@ -201,6 +201,7 @@ impl Stream<'_> {
         self.status = Some(self.shared.statuses.add(ProxyStatus {
             id: node.id.clone(),
             node: name.clone(),
+            tenancy: self.shared.config.tenancy.named(&node.partition, &node.namespace),
             version: if built_in { node.praetor_version.clone() } else { version.unwrap_or_default().into() },
             built_in,
             since_ms: self.shared.clock.unix_ms(),
@@ -261,9 +262,10 @@ pub(crate) fn status(snapshot: &ProxySnapshot) -> ProxyStatus {
     ProxyStatus {
         id: snapshot.proxy.id.clone(),
         node: snapshot.proxy.node.0.clone(),
+        tenancy: snapshot.proxy.tenancy.clone(),
         service: snapshot.service.clone().unwrap_or_default(),
         certificate_end: snapshot.certificate_end(),
-        current: !snapshot.is_stale && certificates.is_empty(),
+        current: !snapshot.is_stale && !snapshot.has_lost_token() && certificates.is_empty(),
         resources: Kind::ALL.into_iter().map(count).filter(|(_, n)| *n > 0).collect(),
         refused: left_out
             .map(|(kind, name, why)| Refused { kind: kind_name(*kind), name: name.clone(), why: why.into() })

@@ -100,6 +100,8 @@ struct Entry {
     answer: Mutex<Option<InputValue>>,
     /// Whether ACLs have denied the watch's token access to the watched data.
     denied: AtomicBool,
+    /// Whether the watch's token has ceased to exist since the last answer.
+    has_lost_token: AtomicBool,
     /// The error of the last leaf certificate request. Cleared when a request succeeds.
     leaf_error: Mutex<Option<Str>>,
     /// Proxies to wake when the value changes.
@@ -116,6 +118,7 @@ impl Entry {
             input,
             answer: Mutex::default(),
             denied: AtomicBool::new(false),
+            has_lost_token: AtomicBool::new(false),
             leaf_error: Mutex::default(),
             waiting: Mutex::default(),
             task: OnceLock::new(),
@@ -145,6 +148,9 @@ impl Subscription {
     /// Whether there is no point in waiting longer: the watch has a value, was denied by ACLs, or failed to get a certificate.
     pub(crate) fn is_settled(&self) -> bool {
         self.0.denied.load(Relaxed) || self.leaf_error().is_some() || self.0.answer.lock().is_some()
+    }
+    pub(crate) fn has_lost_token(&self) -> bool {
+        self.0.has_lost_token.load(Relaxed)
     }
     /// If the input has config entries, has it read again. The future waits for that.
     pub(crate) fn refresh(&self) -> Option<impl Future<Output = ()>> {
@@ -446,6 +452,7 @@ fn publish(entry: &Weak<Entry>, answer: InputValue) {
             subscriber.has_new_entries.fetch_or(!same.contains(&subscriber.proxy), SeqCst);
         }
     }
+    entry.has_lost_token.store(false, Relaxed);
     *entry.answer.lock() = Some(answer.clone());
     if is_changed {
         wake(&entry, |proxy| !same.contains(proxy));
@@ -478,6 +485,10 @@ fn set_leaf_error(entry: &Weak<Entry>, service: &str, error: Option<Str>) {
 fn report_failure(is_failing: &mut bool, input: &Input, error: &RequestError, entry: &Weak<Entry>) {
     let is_denial = matches!(error, RequestError::PermissionDenied(_));
     let newly_denied = entry.upgrade().filter(|entry| is_denial && !entry.denied.swap(true, Relaxed));
+    if let Some(entry) = entry.upgrade().filter(|_| Denial::of(error).is_some_and(Denial::is_unauthenticated))
+    {
+        entry.has_lost_token.store(true, Relaxed);
+    }
     if let Some(entry) = &newly_denied {
         wake(entry, |_| true);
     }

@@ -1,5 +1,6 @@
 //! What a command sees of its process: environment and standard streams.
 
+use crate::text::{escaped, printable};
 use platform::service::{Severity, log_event};
 use std::{
     collections::BTreeMap,
@@ -137,12 +138,44 @@ impl Streams for StdIo {
 pub(crate) struct Io<'a>(pub(crate) &'a mut dyn Streams);
 
 impl Io<'_> {
-    /// Prints a line of output.
+    /// Prints one or more lines of output, as [`Self::show`] does.
     pub(crate) fn say(&mut self, line: impl AsRef<str>) {
-        self.put(format!("{}\n", line.as_ref()).as_bytes());
+        self.show(format!("{}\n", line.as_ref()).as_bytes());
     }
 
-    /// Prints bytes as they are.
+    /// Prints what may contain others' text. A terminal gets its control characters escaped, and a pipe or file gets it as it is.
+    pub(crate) fn show(&mut self, bytes: &[u8]) {
+        self.put_for_reader(bytes, escaped_lines);
+    }
+
+    /// As [`Self::show`], for a name, whose line breaks would look like further names.
+    pub(crate) fn show_name(&mut self, name: &str) {
+        self.put_for_reader(name.as_bytes(), printable);
+    }
+
+    /// Prints a line of a list of names.
+    pub(crate) fn say_name(&mut self, name: impl AsRef<str>) {
+        self.put_for_reader(format!("{}\n", name.as_ref()).as_bytes(), |line| {
+            printable(line.strip_suffix('\n').unwrap_or(line)) + "\n"
+        });
+    }
+
+    /// Prints a JSON document as it is, and a line break.
+    pub(crate) fn say_json(&mut self, json: impl AsRef<str>) {
+        self.put(format!("{}\n", json.as_ref()).as_bytes());
+    }
+
+    /// Whether stdout is a terminal.
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.0.terminal_size().is_some()
+    }
+
+    fn put_for_reader(&mut self, bytes: &[u8], escape: fn(&str) -> String) {
+        let safe = escape(&String::from_utf8_lossy(bytes));
+        self.put(if safe.as_bytes() != bytes && self.is_terminal() { safe.as_bytes() } else { bytes });
+    }
+
+    /// Prints bytes as they are, also to a terminal.
     pub(crate) fn put(&mut self, bytes: &[u8]) {
         let _ = self.0.write_stdout(bytes);
     }
@@ -152,13 +185,24 @@ impl Io<'_> {
         self.report(Severity::Warning, line.as_ref());
     }
 
+    /// Reports that a command succeeded without an effect, and what the user can do about it.
+    pub(crate) fn unchanged(&mut self, why: impl AsRef<str>, remedy: &str) {
+        self.warn(format!("Nothing changed: {}. {remedy}", why.as_ref()));
+    }
+
     /// Prints why the command has failed.
     pub(crate) fn error(&mut self, line: impl AsRef<str>) {
         self.report(Severity::Error, line.as_ref());
     }
 
     fn report(&mut self, severity: Severity, line: &str) {
-        log_event(severity, line);
+        let line = escaped_lines(line);
+        log_event(severity, &line);
         let _ = self.0.write_stderr(format!("{line}\n").as_bytes());
     }
+}
+
+/// Escapes control characters, except for tabs and line ends.
+fn escaped_lines(text: &str) -> String {
+    Vec::from_iter(text.split("\r\n").map(|part| escaped(part, |c| matches!(c, '\n' | '\t')))).join("\r\n")
 }

@@ -1,7 +1,11 @@
 //! Columns padded with blanks, two blanks between them.
 
-/// Lines of `rows`, the first of which is the header. The last column is not padded.
+use crate::text::printable;
+
+/// Lines of `rows`, the first of which is the header. The last column is not padded. Control characters are escaped, so a row is one line.
 pub(crate) fn columns(rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<String>> =
+        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     let width = |column: usize| rows.iter().filter_map(|r| r.get(column)).map(|c| c.chars().count()).max();
     let widths: Vec<usize> = (0..).map_while(width).collect();
     let lines = rows.iter().map(|row| {

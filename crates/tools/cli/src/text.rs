@@ -9,6 +9,25 @@ pub(crate) fn quote(text: &str) -> String {
     format!("{text:?}")
 }
 
+/// Escapes control characters, so that what others have written stays on its line and cannot command the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    escaped(text, |_| false)
+}
+
+/// As [`printable`], but leaves the control characters that `keeps` accepts.
+pub(crate) fn escaped(text: &str, keeps: fn(char) -> bool) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        // These reorder the text around them.
+        let is_directional = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        match (character.is_control() || is_directional) && !keeps(character) {
+            true => out.extend(character.escape_default()),
+            false => out.push(character),
+        }
+    }
+    out
+}
+
 /// JSON, indented by tabs.
 pub(crate) fn json_with_tabs(value: &impl serde::Serialize) -> Result<String, String> {
     let mut out = Vec::new();

@@ -140,6 +140,7 @@ pub const TABLE: &[Described] = &[
     timer("dns.ptr_query", &["node"], Every, "Reverse (PTR) DNS query latency, averaged over queries that arrive in one batch."),
     counter("dns.recursor.failures", "queries", NONE, Every, "Queries to a recursor that timed out, failed or got an error code."),
     counter("dns.refused", "queries", &["class"], Every, "DNS lookups refused because too many were waiting in their class: local, remote or recursors."),
+    gauge("doctor.findings", "findings", &["kind", "severity"], Every, "Current findings of `praetor doctor`: on the leader those of its datacenter, and elsewhere those of the agent itself."),
     gauge("external_checks.assigned", "checks", NONE, Every, "Checks of external nodes that this agent runs."),
     counter("external_checks.probes", "probes", NONE, Every, "Probes of external nodes that this agent has completed."),
     counter("external_checks.skipped", "probes", NONE, Every, "Probes that failed because the target is outside the allowed networks, or the agent is overloaded."),

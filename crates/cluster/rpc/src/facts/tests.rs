@@ -129,6 +129,7 @@ pub(crate) fn samples() -> Vec<(&'static str, Request)> {
         ),
         ("Formats", Request::Formats { datacenter: dc(), token: token(), local: false }),
         ("Top", Request::Top { datacenter: dc(), token: token(), local: false }),
+        ("Observe", Request::Observe { datacenter: dc(), token: token(), remote: None }),
     ]
 }
 
@@ -250,4 +251,5 @@ RenewCertificate          Agent      This     again  Hold    -      Content
 ListEntries               Agent      Any*     again  Hold    Read   Rows
 Formats                   Agent      Any      again  Hold    Read   operator:read
 Top                       Agent      Any      again  Hold    -      operator:read
+Observe                   Agent      Any      again  Hold    -      operator:read
 ";

@@ -62,9 +62,11 @@ impl Service {
 
     async fn format_of(
         &self,
-        RaftServer { name, address, .. }: RaftServer,
+        RaftServer { id, name, address, .. }: RaftServer,
         token: &SecretToken,
     ) -> ServerFormat {
+        // Raft does not know every server's name. The agent that asked looks the ID up among its members.
+        let name = if name.is_empty() { uuid::Uuid::from_u128(id).to_string().into() } else { name };
         let request = Envelope::new(None, token, Body::Formats { local: true });
         let error = match self.ask_member(address, request, TAGGED).await {
             Ok(Response::Formats(mut report)) if report.servers.len() == 1 => {

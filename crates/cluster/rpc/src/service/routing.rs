@@ -70,7 +70,7 @@ impl Service {
             Err(CallError::Timeout) => Err({
                 self.pool.stalled(to, begun);
                 RequestError::Transport {
-                    text: Str::from(format!("timed out waiting for a response from {to}")),
+                    text: Str::from(format!("timed out waiting for a response from {}", self.pool.shown(to))),
                     sent: true,
                 }
             }),
@@ -342,6 +342,11 @@ impl Service {
             Body::Top { local } => {
                 Box::pin(async move { self.top_report(server, &token, local).await.map(Response::Top) })
             }
+            Body::Observe { remote } => {
+                Box::pin(
+                    async move { self.observed(server, token, remote).await.map(Response::Observations) },
+                )
+            }
             Body::Desk(request) => {
                 Box::pin(async move { self.server_tasks()?.gossip(request).await.map(Response::Desk) })
             }
@@ -424,6 +429,7 @@ pub(super) fn unexpected(response: &Response) -> RequestError {
         Response::AutoConfig(_) => "auto_config",
         Response::Formats(_) => "formats",
         Response::Top(_) => "top",
+        Response::Observations(_) => "observations",
     };
     RequestError::Malformed(Str::from(format!("unexpected answer of kind {what}")))
 }

@@ -53,6 +53,8 @@ struct OpenStream {
 pub(super) struct Snapshots {
     next: AtomicU64,
     open: parking_lot::Mutex<HashMap<u64, OpenStream>>,
+    /// When a snapshot of this server was last read to its end.
+    pub(super) completed: parking_lot::Mutex<Option<Instant>>,
 }
 
 /// The idle stream that a new one of `caller` may replace. Its owner has at least as many, and keeps its only one while others have more.
@@ -180,6 +182,9 @@ impl Service {
                     }
                 }
             };
+            if matches!((&*source, &chunk), (Source::Local(_), Ok(None))) {
+                *self.snapshots.completed.lock() = Some(Instant::now());
+            }
             match chunk {
                 // The stream is idle only from now on.
                 Ok(Some(_)) => drop(self.snapshots.source(id)),

@@ -53,12 +53,17 @@ impl Permissions for Token {
 
 pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let _permit = admit().await?;
-        let mut cluster = cluster::entries(ctx, &[], false).await?;
-        cluster::add_catalog(ctx, &mut cluster).await?;
-        let problems = in_turns(config_plan::problems(&cluster, &cluster.entries)).await?;
-        encode(&json!({ "Problems": problems, "FilteredByACLs": cluster.is_filtered }))
+        let (problems, is_filtered) = problems(ctx).await?;
+        encode(&json!({ "Problems": problems, "FilteredByACLs": is_filtered }))
     })
+}
+
+/// The problems of the partition's entries, and whether ACLs hide anything.
+pub(super) async fn problems(ctx: &Ctx<'_>) -> Result<(Vec<entries::lint::Finding>, bool), HttpError> {
+    let _permit = admit().await?;
+    let mut cluster = cluster::entries(ctx, &[], false).await?;
+    cluster::add_catalog(ctx, &mut cluster).await?;
+    Ok((in_turns(config_plan::problems(&cluster, &cluster.entries)).await?, cluster.is_filtered))
 }
 
 pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {

@@ -114,6 +114,16 @@ pub fn ineffective_extensions(entry: &ConfigEntry, proxies: &[&str], is_http: bo
     extensions_of(entry).iter().enumerate().filter_map(|(i, one)| Some((i, problem(one)?))).collect()
 }
 
+/// The services that the extensions of an entry ask for authorization, each with the index of its extension.
+pub fn authorizer_services(entry: &ConfigEntry) -> Vec<(usize, Tenancy, Str)> {
+    let each =
+        extensions_of(entry).iter().enumerate().filter_map(|(i, one)| match change(one, &entry.tenancy) {
+            Ok(Change::Authorize(_, _, Some(service))) => Some((i, service.tenancy, service.name)),
+            _ => None,
+        });
+    each.collect()
+}
+
 /// What an extension does to a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {

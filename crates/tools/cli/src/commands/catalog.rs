@@ -63,7 +63,7 @@ fn datacenters(session: &mut Context<'_, '_>) -> Outcome {
     let names: Option<Vec<String>> =
         answer.and_then(|a| a.json()).map_err(Failure::request("Error listing datacenters"))?;
     for name in names.unwrap_or_default() {
-        session.io.say(name);
+        session.io.say_name(name);
     }
     Ok(())
 }
@@ -145,14 +145,14 @@ fn services(session: &mut Context<'_, '_>) -> Outcome {
     }
     if !session.flags.bool("tags") {
         for name in found.keys() {
-            session.io.say(name);
+            session.io.say_name(name);
         }
         return Ok(());
     }
     let width = found.keys().map(|n| n.chars().count() + 4).max().unwrap_or(0).max(10);
     for (name, tags) in &found {
         let tags: Vec<&str> = tags.iter().map(String::as_str).collect();
-        session.io.say(format!("{name:width$}{}", tags.join(",")));
+        session.io.say_name(format!("{name:width$}{}", tags.join(",")));
     }
     Ok(())
 }

@@ -106,6 +106,15 @@ impl Context<'_, '_> {
         }
     }
 
+    /// Warns of each of `flags` that was given, because the command ignores it.
+    pub(crate) fn warn_of_ignored(&mut self, flags: &[&str], reason: &str) {
+        for flag in flags {
+            if self.flags.given(flag).is_some() {
+                self.io.warn(format!("Warning: -{flag} is ignored {reason}."));
+            }
+        }
+    }
+
     /// Refuses surplus arguments.
     pub(crate) fn at_most(&self, expected: usize) -> Outcome {
         match self.flags.args.len() {

@@ -1,6 +1,6 @@
 //! `intention check`, `create`, `delete`, `get`, `list` and `match`.
 
-use super::{Command, Common, Context, Failure, Outcome};
+use super::{Command, Common, Context, Failure, Outcome, lookup::is_absent};
 use crate::{
     flags::{Flag, Kind},
     table::{columns, row},
@@ -234,6 +234,12 @@ fn from_arguments(session: &Context<'_, '_>) -> Result<Vec<Value>, Failure> {
 fn create(session: &mut Context<'_, '_>) -> Outcome {
     let (all, replace) = (from_arguments(session)?, session.flags.bool("replace"));
     let client = session.client()?;
+    if session.flags.bool("file") {
+        session.warn_of_ignored(&["allow", "deny", "meta"], "with -file: write it into the file");
+    }
+    if all.is_empty() {
+        session.io.unchanged("no file was given", "Name the files after -file.");
+    }
     for one in all {
         let failed = || Failure::request(format!("Error creating intention {}", quote(&summary(&one))));
         let (source, destination) = (query_name(&one, "Source"), query_name(&one, "Destination"));
@@ -248,6 +254,7 @@ fn create(session: &mut Context<'_, '_>) -> Outcome {
                 ),
             }
             .map_err(failed())?;
+            session.io.warn(format!("Replaced {} with {}.", summary(&old), summary(&one)));
             continue;
         }
         // The legacy API supports neither peers nor sameness groups.
@@ -298,10 +305,14 @@ fn delete(session: &mut Context<'_, '_>) -> Outcome {
         None => (Path::of(&format!("{ALL}/"), first), Params::new()),
     };
     let client = session.client()?;
+    let was_absent = query.has("source") && is_absent(&client, EXACT, query.clone());
     client
         .delete(path, client.scoped(query), "")
         .map_err(Failure::request("Error deleting the intention"))?;
     session.io.say("Intention deleted.");
+    if was_absent {
+        session.io.unchanged("there was no such intention", "Give the source first. `intention match DST` shows the intentions that apply, also by a wildcard.");
+    }
     Ok(())
 }
 
@@ -385,7 +396,7 @@ fn matching(session: &mut Context<'_, '_>) -> Outcome {
         .and_then(|a| a.json())
         .map_err(Failure::request("Error matching the connection"))?;
     for one in all.into_values().flatten().flatten() {
-        session.io.say(summary(&one));
+        session.io.say_name(summary(&one));
     }
     Ok(())
 }

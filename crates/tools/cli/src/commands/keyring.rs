@@ -98,9 +98,20 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             client.put(path, query.clone(), body(&use_key)).map(drop)
         })
     } else if !remove.is_empty() {
+        // Only the local pools are asked, so that a distant datacenter does not delay the removal.
+        let lacks_key = |ring: &Ring| {
+            ring.error.is_empty() && ring.keys.as_ref().is_some_and(|keys| !keys.contains_key(&remove))
+        };
+        let was_absent = only_partition.is_empty()
+            && rings(&client, query.clone().with("local-only", "true"))
+                .is_ok_and(|rings| !rings.is_empty() && rings.iter().all(lacks_key));
         change(session, "Removing gossip encryption key", &|| {
             client.delete(path, query.clone(), body(&remove)).map(drop)
-        })
+        })?;
+        if was_absent {
+            session.io.warn("Warning: no agent of this datacenter had that key. `keyring -list` shows the installed keys.");
+        }
+        Ok(())
     } else {
         let what = if list { "encryption keys" } else { "primary encryption keys" };
         session.io.say(format!("==> Gathering installed {what}..."));

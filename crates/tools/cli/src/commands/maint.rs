@@ -1,6 +1,6 @@
 //! `maint`.
 
-use super::{Command, Common, Context, Failure, Outcome};
+use super::{Command, Common, Context, Failure, Outcome, lookup::try_read};
 use crate::flags::{Flag, Kind};
 use api_client::{
     ClientError, Path,
@@ -43,6 +43,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if !enable && !disable {
         return show(session, &client).map_err(Failure::request("Error querying Consul agent"));
     }
+    let was_on = is_on(&client, &service);
     let query = Params::new().with("enable", enable.to_string()).with_some("reason", &reason);
     let (verb, state) = if enable { ("enabling", "enabled") } else { ("disabling", "disabled") };
     if service.is_empty() {
@@ -56,7 +57,30 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             .map_err(Failure::request(format!("Error {verb} service maintenance")))?;
         session.io.say(format!("Service maintenance is now {state} for {service:?}"));
     }
+    match (enable, was_on) {
+        (true, Some(true)) => session.io.unchanged(
+            "maintenance was already on, and keeps its reason",
+            "To change the reason, disable it first.",
+        ),
+        (false, Some(false)) => session.io.unchanged(
+            "maintenance was not on",
+            "`maint` lists what is in maintenance on this agent; the node and each service have their own.",
+        ),
+        _ => {}
+    }
     Ok(())
+}
+
+/// Whether the service, or without one the node, is in maintenance. `None` if that is unknown.
+fn is_on(client: &Client, service: &str) -> Option<bool> {
+    let checks: BTreeMap<String, Check> = try_read(client, "/v1/agent/checks", Params::new())?;
+    let id = if service.is_empty() {
+        "_node_maintenance".to_owned()
+    } else {
+        format!("_service_maintenance:{service}")
+    };
+    let is_listed = checks.contains_key(&id);
+    (is_listed || client.acl_hint().is_none()).then_some(is_listed)
 }
 
 #[derive(Deserialize)]

@@ -14,6 +14,9 @@ const HEAD: &str = "\
 
 `praetor COMMAND -help` prints the same text, and the packages have it as man pages. An option takes one dash or two, and its value follows
 after `=` or a space. Put options before arguments. The subcommands of `praetor k8s` have [their own page](k8s-commands.md).
+
+Results go to stdout. Notes go to stderr and leave the exit status as it is, such as `Nothing changed:` after the deletion of a missing key.
+Control characters are escaped in tables, on stderr and on a terminal. Values and names that go to a pipe or file, and JSON, stay as they are.
 ";
 
 /// Keeps help text from being read as HTML, emphasis or a link.

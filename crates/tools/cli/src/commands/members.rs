@@ -1,12 +1,12 @@
 //! `members`.
 
-use super::{Command, Common, Context, Failure, Outcome};
+use super::{Command, Common, Context, Failure, Outcome, lookup::try_read};
 use crate::{
     flags::{Flag, Kind},
     table::{columns, row},
     text::choices,
 };
-use api_client::blocking::Params;
+use api_client::blocking::{Client, Params};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -15,9 +15,10 @@ pub(super) static COMMAND: Command = Command {
     synopsis: "List the members of a cluster",
     usage: "[options]",
     about: "Lists the cluster members known to the agent. Exits with status 2 if none\n\
-            match.",
+            match. Build is the version of Consul's API that a member implements.",
     flags: &[
         Flag::new("detailed", Kind::Bool, "Show all tags."),
+        Flag::new("versions", Kind::Bool, "Add a column with Praetor's version. Default: on a terminal."),
         Flag::new("wan", Kind::Bool, "List the WAN pool (servers only)."),
         Flag::new("status", Kind::Text, "Only members whose status matches this regular expression."),
         Flag::new("segment", Kind::Text, "Only members of this network segment."),
@@ -57,9 +58,29 @@ impl Member {
             format!("{}:{}", self.addr, self.port)
         }
     }
+    /// Praetor's version. Servers have a tag for it; `build` has it without dots.
+    fn release(&self) -> String {
+        let digits = self.tag("build").split_once(":praetor").map_or("-", |(_, digits)| digits);
+        let (number, suffix) = digits.split_at(digits.find('-').unwrap_or(digits.len()));
+        match (self.tag("release"), number.as_bytes()) {
+            ("", &[major, minor, patch]) if number.is_ascii() => {
+                format!("{}.{}.{}{suffix}", char::from(major), char::from(minor), char::from(patch))
+            }
+            ("", _) => digits.to_owned(),
+            (release, _) => release.to_owned(),
+        }
+    }
     fn partition(&self) -> &str {
         Some(self.tag("ap")).filter(|p| !p.is_empty()).unwrap_or("default")
     }
+}
+
+/// The status of the member `name`, if the agent tells it and the name is unique.
+pub(super) fn status_of(client: &Client, name: &str, wan: bool) -> Option<&'static str> {
+    let query = if wan { Params::new().with("wan", "1") } else { Params::new().with("segment", "_all") };
+    let all: Vec<Member> = try_read(client, "/v1/agent/members", query)?;
+    let mut named = all.iter().filter(|member| member.name == name);
+    named.next().filter(|_| named.next().is_none()).map(Member::status)
 }
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
@@ -92,8 +113,14 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::silent(2));
     }
     found.sort_by_cached_key(|m| (!m.is_server(), m.tag("segment").to_owned(), m.name.clone()));
-    let rows =
+    let mut rows =
         if session.flags.bool("detailed") { detailed(&found) } else { standard(&found, segment.is_none()) };
+    // Scripts count the columns, so a pipe gets this one only on request.
+    let by_default = session.io.is_terminal() && !session.flags.bool("detailed");
+    if session.flags.given("versions").map_or(by_default, |_| session.flags.bool("versions")) {
+        let cells = std::iter::once("Praetor".to_owned()).chain(found.iter().map(Member::release));
+        rows.iter_mut().zip(cells).for_each(|(row, cell)| row.push(cell));
+    }
     session.io.say(columns(&rows));
     Ok(())
 }

@@ -9,6 +9,7 @@ mod connect;
 mod context;
 mod debug;
 mod demo;
+mod doctor;
 mod event;
 mod exec;
 mod force_leave;
@@ -24,6 +25,7 @@ mod kv;
 mod leave;
 mod lock;
 mod login;
+mod lookup;
 mod maint;
 mod man;
 #[cfg(test)]

@@ -20,10 +20,16 @@ pub(super) static COMMAND: Command = Command {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     let client = session.client()?;
+    let mut pending = Vec::new();
     let level = session.flags.given("log-level").unwrap_or("INFO");
     let query = Params::new().with("loglevel", level).flag("logjson", session.flags.bool("log-json"));
     let interrupted = client
-        .follow("/v1/agent/monitor", query, |data| session.io.put(data))
+        .follow("/v1/agent/monitor", query, |data| {
+            // A chunk may end within a character, so only whole lines are shown.
+            pending.extend_from_slice(data);
+            let whole = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+            session.io.show(pending.drain(..whole).as_slice());
+        })
         .map_err(Failure::request("Error starting monitor"))?;
     if interrupted {
         return Ok(());

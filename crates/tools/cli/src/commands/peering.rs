@@ -1,6 +1,6 @@
 //! The `peering` commands.
 
-use super::{Command, Common, Context, Failure, Outcome, acl::format::FORMAT};
+use super::{Command, Common, Context, Failure, Outcome, acl::format::FORMAT, lookup::is_absent};
 use crate::{
     flags::{Flag, Kind},
     table::{columns, row},
@@ -179,10 +179,14 @@ fn establish(session: &mut Context<'_, '_>) -> Outcome {
 fn delete(session: &mut Context<'_, '_>) -> Outcome {
     let name = required(session, "name")?;
     let client = session.client()?;
+    let was_absent = is_absent(&client, Path::of("/v1/peering/", &name), Params::new());
     client
         .delete(Path::of("/v1/peering/", &name), client.scoped(Params::new()), "")
         .map_err(Failure::request(format!("Error deleting peering for {name}")))?;
     session.io.say(format!("Successfully submitted peering connection, {name}, for deletion"));
+    if was_absent {
+        session.io.unchanged(format!("there was no peering {name:?}"), "`peering list` lists the peerings.");
+    }
     Ok(())
 }
 
@@ -213,7 +217,10 @@ fn list(session: &mut Context<'_, '_>) -> Outcome {
 
 fn read(session: &mut Context<'_, '_>) -> Outcome {
     let (answer, as_json) = fetch(session)?;
-    session.io.say(if as_json { compact(&answer) } else { describe(&decode(&answer)?) });
+    match as_json {
+        true => session.io.say_json(compact(&answer)),
+        false => session.io.say(describe(&decode(&answer)?)),
+    }
     Ok(())
 }
 

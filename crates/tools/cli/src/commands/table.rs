@@ -281,6 +281,7 @@ pub(crate) static ALL: &[Entry] = &[
     C(&connect::status::COMMAND),
     C(&debug::COMMAND),
     C(&demo::COMMAND),
+    C(&doctor::COMMAND),
     C(&event::COMMAND),
     C(&exec::COMMAND),
     group(

@@ -3,6 +3,7 @@
 use super::{
     Command, Common, Context, Failure, Outcome,
     acl::format::{FORMAT, Format},
+    lookup::is_absent,
 };
 use crate::{
     flags::{Flag, Kind},
@@ -425,9 +426,16 @@ fn delete(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let name = argument(session, "the name")?;
     let client = session.client()?;
     let noun = kind.noun.to_lowercase();
+    let was_absent = is_absent(&client, Path::of(kind.item_path, &name), Params::new());
     client
         .delete(Path::of(kind.item_path, &name), client.scoped(Params::new()), "")
         .map_err(Failure::request(format!("Error deleting {noun} {}", quote(&name))))?;
     session.io.say(format!("{} {} deleted", kind.noun, quote(&name)));
+    if was_absent {
+        session.io.unchanged(
+            format!("there was no {noun} {name:?}"),
+            &format!("`{noun} list` lists those that exist."),
+        );
+    }
     Ok(())
 }

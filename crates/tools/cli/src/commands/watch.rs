@@ -105,7 +105,7 @@ async fn run_watch(session: &mut Context<'_, '_>, client: &Client, mut watch: Pr
             Ok(Step::Quiet) => {}
             Ok(Step::Fire { index, json }) => {
                 if session.flags.args.is_empty() {
-                    session.io.say(::watch::indent(&json, 4));
+                    session.io.say_json(::watch::indent(&json, 4));
                     return Ok(());
                 }
                 if !handle(session, &mut signals, &index, &json).await? {

@@ -16,6 +16,14 @@ fn members_in_columns() {
          c1    10.0.0.2:8301   failed  client   1.21.4  2         dc1  default    <default>\n\
          z     10.0.0.3:1      alive   unknown                                    \n"
     );
+    let with_release =
+        TWO.replace(":abc", ":praetor020").replace(r#""1.21.4","#, r#""1.21.4","release":"0.10.1","#);
+    let ours = Fake::start(&[("GET /v1/agent/members?segment=_all", 200, &with_release)]);
+    let out = ours.run(&["members", "-versions"]).out;
+    assert_eq!(
+        Vec::from_iter(out.lines().filter_map(|line| line.rsplit(' ').next())),
+        ["Praetor", "0.10.1", "0.2.0", "-"]
+    );
     assert_eq!(fake.run(&["members", "-status", "^left$"]).code, 2);
     let ran = fake.run(&["members", "-detailed", "-status=failed"]);
     assert!(

@@ -329,6 +329,9 @@ impl OperatorPort for MockAgent {
             rpc::message::ServerTop { name: "s1".into(), error: "timed out".into(), ..Default::default() };
         Box::pin(async { Ok(vec![silent]) })
     }
+    fn examine(&self, _token: SecretToken) -> PortFuture<'_, Examination> {
+        Box::pin(async { Ok(Examination::default()) })
+    }
     fn formats(&self, dc: Option<&str>, _token: SecretToken) -> PortFuture<'_, rpc::message::FormatReport> {
         other(dc, rpc::message::FormatReport::default())
     }

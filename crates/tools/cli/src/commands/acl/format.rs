@@ -43,7 +43,7 @@ impl Format {
         pretty: impl FnOnce(&T, bool) -> String,
     ) -> Outcome {
         match self {
-            Self::Json => session.io.say(::watch::indent(&answer.text(), 4)),
+            Self::Json => session.io.say_json(::watch::indent(&answer.text(), 4)),
             Self::Pretty { meta } => {
                 let object = answer.json().map_err(|e| Failure::new(e.to_string()))?;
                 let text = pretty(&object, meta);

@@ -71,7 +71,7 @@ impl File {
             Undecodable { error: error.to_string(), mistakes: vec![Mistake { line: error.line, message }] }
         };
         let node = syntax::read(text, Format::Hcl).map_err(malformed)?;
-        if let Some(line) = second_entry(text, &node) {
+        if let Some(line) = second_entry(text) {
             let message = "a second entry begins here; give each entry its own file".to_owned();
             return Err(Undecodable {
                 error: "the file has several entries".to_owned(),
@@ -171,9 +171,8 @@ pub(super) fn one_line(message: &str) -> String {
 }
 
 /// The line on which a file sets a second `Kind` or `Name`. The decoder would merge both entries into one.
-fn second_entry(text: &str, written: &Node) -> Option<u32> {
-    let Data::Object(merged) = &written.data else { return None };
-    let members = hcl::members(text).unwrap_or_else(|_json| merged.clone());
+fn second_entry(text: &str) -> Option<u32> {
+    let members = syntax::json::members(text).or_else(|| hcl::members(text).ok())?;
     let all = |key: &str| {
         Vec::from_iter(members.iter().filter(|one| one.key.eq_ignore_ascii_case(key)).map(|one| &one.value))
     };
@@ -256,6 +255,7 @@ mod tests {
             entry("defaults", "a") + &entry("defaults", "a").to_lowercase(),
             entry("defaults", "a") + "Name = \"b\"",
             format!("{json}\n\n{json}"),
+            json.replace('}', ",\n\n\"Name\": \"b\"}"),
         ] {
             let refusal = File::parse("a", &text, &Tenancy::default()).err();
             assert_eq!(refusal.map(|refusal| refusal.mistakes[0].line), Some(3), "{text}");

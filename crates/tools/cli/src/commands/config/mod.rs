@@ -8,7 +8,7 @@ pub(super) mod plan;
 pub(super) mod txn;
 pub(super) mod write;
 
-use super::{Command, Common, Context, Failure, Outcome};
+use super::{Command, Common, Context, Failure, Outcome, lookup::is_absent};
 use crate::{
     flags::{Flag, Kind},
     text::quote,
@@ -146,7 +146,7 @@ fn list(session: &mut Context<'_, '_>) -> Outcome {
         .map_err(failed(&kind, what.clone()))?;
     let entries: Vec<Value> = answer.json().map_err(Failure::request(&what))?;
     for entry in entries {
-        session.io.say(entry["Name"].as_str().unwrap_or(types::entry::MESH_NAME));
+        session.io.say_name(entry["Name"].as_str().unwrap_or(types::entry::MESH_NAME));
     }
     Ok(())
 }
@@ -176,10 +176,11 @@ fn delete(session: &mut Context<'_, '_>) -> Outcome {
         query = file.owner();
         (file.entry.kind().to_string(), api::entry::shown_name(&file.entry).to_string())
     };
+    let client = session.client()?;
+    let was_absent = is_absent(&client, &path(&kind, &name), query.clone());
     if cas {
         query = query.with("cas", index.to_string());
     }
-    let client = session.client()?;
     let answer = client
         .delete(&path(&kind, &name), client.scoped(query), "")
         .map_err(failed(&kind, format!("Error deleting config entry {kind}/{name}")))?;
@@ -187,5 +188,11 @@ fn delete(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new(format!("Config entry not deleted: {kind}/{name}")));
     }
     session.io.say(format!("Config entry deleted: {kind}/{name}"));
+    if was_absent {
+        session.io.unchanged(
+            format!("{kind}/{name} did not exist"),
+            &format!("`config list -kind {kind}` lists the entries."),
+        );
+    }
     Ok(())
 }

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
+    text::printable,
 };
 use api_client::{
     ClientError,
@@ -162,11 +163,6 @@ fn has_effect(plan: &Plan, effect: &str) -> bool {
 /// Returns the serialized name of an enum variant.
 fn word(variant: impl Serialize) -> String {
     json!(variant).as_str().unwrap_or_default().to_owned()
-}
-
-/// Replaces control characters, so that names and keys written by other users cannot overwrite the plan in the terminal.
-fn printable(line: &str) -> String {
-    line.replace(char::is_control, "\u{fffd}")
 }
 
 fn describe(plan: &Plan) -> Vec<String> {

@@ -67,8 +67,13 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         || client.scoped(Params::new().with("source", gateway.clone()).with("destination", service.clone()));
     let what = "Error looking for existing intention";
     let existing = client.find("/v1/connect/intentions/exact", pair()).map_err(Failure::request(what))?;
-    if existing.is_some() {
+    if let Some(existing) = existing {
         session.io.say(format!("Intention already exists for {gateway:?} -> {service:?}"));
+        if existing.json::<Json>().is_ok_and(|intention| intention["Action"] == "deny") {
+            session.io.warn(format!(
+                "Warning: it denies the gateway's calls. `intention create -replace {gateway} {service}` allows them."
+            ));
+        }
         return Ok(());
     }
     let body = json!({ "SourceType": "consul", "Action": "allow" }).to_string().into_bytes();

@@ -60,7 +60,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         .map_err(Failure::request("Error reading the proxies of the agent"))?;
     let is_incomplete = proxies.iter().any(|p| !p.current || !p.refused.is_empty());
     if format == "json" {
-        session.io.say(serde_json::to_string_pretty(&proxies).map_err(|e| Failure::new(e.to_string()))?);
+        session.io.say_json(serde_json::to_string_pretty(&proxies).map_err(|e| Failure::new(e.to_string()))?);
     } else if proxies.is_empty() {
         session.io.say("No proxy gets its configuration from this agent.");
     } else {

@@ -112,6 +112,14 @@ async fn capture_static(
             Err(e) => problems.push(format!("{target} could not be captured: {e}")),
         }
     }
+    if options.has("agent") {
+        match get(client, "/v1/operator/doctor", &[], Duration::ZERO).await {
+            Ok(body) => directory.indented("doctor.json", &body)?,
+            // The agent is older than 0.4.0.
+            Err(ClientError::Status { status: 404, .. }) => {}
+            Err(e) => problems.push(format!("the findings of doctor could not be captured: {e}")),
+        }
+    }
     if options.has("members") {
         match get(client, "/v1/operator/raft/configuration", &[], Duration::ZERO).await {
             Ok(body) => directory.write("listpeers.json", peers(&body).as_bytes())?,

@@ -52,15 +52,15 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         index = changes.index;
     };
     if json {
-        session.io.say(watch::indent(&answer.text(), 4));
+        session.io.say_json(watch::indent(&answer.text(), 4));
         return Ok(());
     }
     for key in &changes.deleted {
-        session.io.say(format!("delete {key}"));
+        session.io.say_name(format!("delete {key}"));
     }
     for pair in &changes.changed {
-        session.io.put(format!("put {}:", pair.key).as_bytes());
-        session.io.put(&pair.bytes(session.flags.bool("base64")));
+        session.io.show_name(&format!("put {}:", pair.key));
+        session.io.show(&pair.bytes(session.flags.bool("base64")));
         session.io.put(b"\n");
     }
     session.io.say(format!("index {}", changes.index));

@@ -1,9 +1,10 @@
 //! `kv delete`.
 
-use super::{counted, get::fetch, listed};
+use super::{counted, get::fetch};
 use crate::{
-    commands::{Command, Common, Context, Failure, Outcome},
+    commands::{Command, Common, Context, Failure, Outcome, lookup::is_absent},
     flags::{Flag, Kind},
+    text::printable,
 };
 use api_client::blocking::Params;
 
@@ -52,11 +53,12 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     });
     if is_dry_run {
         let keys = keys.transpose()?.unwrap_or_default();
-        keys.iter().for_each(|key| session.io.say(listed(key)));
+        keys.iter().for_each(|key| session.io.say(printable(key)));
         session.io.warn(format!("Would delete {}.", counted(keys.len())));
         session.warn_if_filtered(&client);
         return Ok(());
     }
+    let was_absent = !recurse && is_absent(&client, &format!("/v1/kv/{key}"), Params::new());
     let mut query = Params::new().flag("recurse", recurse);
     if cas {
         query = query.with("cas", index.to_string());
@@ -77,9 +79,20 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         format!("Success! Deleted key: {key}")
     });
     match keys {
-        Some(Ok(keys)) => session.io.warn(format!("Deleted {}.", counted(keys.len()))),
+        Some(Ok(keys)) => {
+            session.io.warn(format!("Deleted {}.", counted(keys.len())));
+            if keys.is_empty() && client.acl_hint().is_none() {
+                session.io.unchanged(
+                    format!("no key begins with {key:?}"),
+                    "A prefix is literal, without wildcards. `kv get -keys` lists the keys.",
+                );
+            }
+        }
         Some(Err(_unlisted)) => {
             session.io.warn("The keys could not be listed beforehand, so their number is unknown.");
+        }
+        None if was_absent => {
+            session.io.unchanged(format!("the key {key:?} did not exist"), "`kv get -keys` lists the keys.");
         }
         None => {}
     }

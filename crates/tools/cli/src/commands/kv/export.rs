@@ -60,7 +60,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
 fn print(session: &mut Context<'_, '_>, entries: &[Entry]) -> Outcome {
     let text = crate::text::json_with_tabs(&entries)
         .map_err(|e| Failure::new(format!("Error exporting KV data: {e}")))?;
-    session.io.say(text);
+    session.io.say_json(text);
     Ok(())
 }
 

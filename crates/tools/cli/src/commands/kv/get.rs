@@ -75,7 +75,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             session.warn_if_filtered(&client);
         }
         for name in found {
-            session.io.say(name);
+            session.io.say_name(name);
         }
         return Ok(());
     }
@@ -90,7 +90,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         if detailed {
             show_detailed(session, pair, base64, true);
         } else {
-            session.io.put(&pair.bytes(base64));
+            session.io.show(&pair.bytes(base64));
             session.io.put(b"\n");
         }
         return Ok(());
@@ -106,8 +106,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             }
             show_detailed(session, pair, base64, !keys);
         } else {
-            session.io.put(format!("{}:", pair.key).as_bytes());
-            session.io.put(&pair.bytes(base64));
+            session.io.show_name(&format!("{}:", pair.key));
+            session.io.show(&pair.bytes(base64));
             session.io.put(b"\n");
         }
     }
@@ -142,11 +142,11 @@ fn show_detailed(session: &mut Context<'_, '_>, pair: &Pair, base64: bool, value
         }
     }
     for (label, text) in rows {
-        session.io.say(format!("{label:17}{text}"));
+        session.io.say_name(format!("{label:17}{text}"));
     }
     if value {
         session.io.put(format!("{:17}", "Value").as_bytes());
-        session.io.put(&pair.bytes(base64));
+        session.io.show(&pair.bytes(base64));
         session.io.put(b"\n");
     }
 }

@@ -1,6 +1,6 @@
 //! `kv history`.
 
-use super::{FORMAT, print_list, required_argument};
+use super::{FORMAT, print_list, required_argument, warn_of_star};
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
@@ -14,8 +14,16 @@ pub(crate) static ENABLE: Command = Command {
     usage: "[options] PREFIX",
     about: "Starts to keep earlier versions of the keys under a prefix, or changes the given bounds. The prefix / covers all keys.",
     flags: &[
-        Flag::new("max-age", Kind::Text, "How long a version is kept after it was replaced. Default: 720h."),
-        Flag::new("max-bytes", Kind::Uint, "Size of the whole history. Default: 16777216."),
+        Flag::new(
+            "max-age",
+            Kind::Text,
+            "How long a version is kept after it was replaced, such as 12h or 7d. Default: 30d.",
+        ),
+        Flag::new(
+            "max-bytes",
+            Kind::Text,
+            "Size of the whole history, in bytes or with a unit such as MB or MiB. Default: 16MiB.",
+        ),
         Flag::new("max-versions", Kind::Uint, "Earlier versions of each key. Default: 10."),
     ],
     common: Common::ServerTenancy,
@@ -127,19 +135,53 @@ fn required_index(session: &Context<'_, '_>, flag: &'static str) -> Result<Param
     Ok(Params::new().with(flag, index))
 }
 
+/// Rewrites a duration that may begin with days, such as `1d12h`, in the API's notation, which has none.
+fn without_days(text: &str) -> Result<String, api::duration::DurationError> {
+    let in_hours = text.split_once('d').and_then(|(days, rest)| {
+        let days = days.parse::<f64>().ok().filter(|days| days.is_finite())?;
+        Some(format!("{}h{rest}", days * 24.0))
+    });
+    let text = in_hours.unwrap_or_else(|| text.to_owned());
+    api::duration::parse(&text)?;
+    Ok(text)
+}
+
+/// Parses a whole number with an optional unit of bytes.
+fn size(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let factor = match unit.to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        "kib" => 1 << 10,
+        "mib" => 1 << 20,
+        "gib" => 1 << 30,
+        _ => return None,
+    };
+    number.trim_end().parse::<u64>().ok()?.checked_mul(factor)
+}
+
 fn enable(session: &mut Context<'_, '_>) -> Outcome {
     let prefix = required_argument(session, "PREFIX")?;
     let flags = &session.flags;
-    let age = flags.given("max-age");
-    if let Some(text) = age {
-        api::duration::parse(text).map_err(|e| Failure::duration("max-age", text, &e))?;
-    }
-    let [versions, bytes] = ["max-versions", "max-bytes"].map(|flag| flags.number::<u64>(flag));
+    let age = flags
+        .given("max-age")
+        .map(|text| without_days(text).map_err(|e| Failure::duration("max-age", text, &e)))
+        .transpose()?;
+    let invalid = |text| {
+        Failure::new(format!(
+            "invalid value {text:?} for flag -max-bytes: write a size such as 1000000, 50MB or 16MiB"
+        ))
+    };
+    let bytes = flags.given("max-bytes").map(|text| size(text).ok_or_else(|| invalid(text))).transpose()?;
+    let versions = flags.number::<u64>("max-versions");
     let body = json!({ "MaxVersions": versions, "MaxAge": age, "MaxBytes": bytes }).to_string();
     let client = session.client()?;
     let answer = client.put(&format!("/v1/kv-history/prefix/{prefix}"), client.scoped(Params::new()), body);
     answer.map_err(Failure::request("Error enabling the history"))?;
     session.io.say(format!("Success! Keeping the history of prefix: {prefix}"));
+    warn_of_star(session, &prefix, "history");
     Ok(())
 }
 
@@ -176,7 +218,7 @@ fn get(session: &mut Context<'_, '_>) -> Outcome {
     let Some(answer) = answer.map_err(Failure::request("Error reading the history"))? else {
         return Err(Failure::new(format!("Error! No key existed at index {}: {key}", index(session, "at"))));
     };
-    session.io.put(&answer.body);
+    session.io.show(&answer.body);
     session.io.put(b"\n");
     Ok(())
 }
@@ -186,7 +228,7 @@ fn diff(session: &mut Context<'_, '_>) -> Outcome {
     let query = required_index(session, "from")?.with_some("to", &index(session, "to"));
     let client = session.client()?;
     let answer = client.get(&format!("/v1/kv-history/diff/{key}"), client.scoped(query));
-    session.io.put(&answer.map_err(Failure::request("Error reading the history"))?.body);
+    session.io.show(&answer.map_err(Failure::request("Error reading the history"))?.body);
     Ok(())
 }
 
@@ -204,12 +246,21 @@ fn revert(session: &mut Context<'_, '_>) -> Outcome {
     }
     let query = required_index(session, "to")?.with_some("cas", &index(session, "modify-index"));
     let client = session.client()?;
+    let since = client.scoped(Params::new().with("from", index(session, "to")));
+    let was_equal =
+        client.get(&format!("/v1/kv-history/diff/{key}"), since).is_ok_and(|diff| diff.body.is_empty());
     let answer = client.put(&format!("/v1/kv-history/revert/{key}"), client.scoped(query), "");
     let failed = format!("Error! Did not revert {key}");
     if answer.map_err(Failure::request(&failed))?.text() != "true" {
         return Err(Failure::new(format!("{failed}: CAS failed")));
     }
     session.io.say(format!("Success! Reverted to index {}: {key}", index(session, "to")));
+    if was_equal {
+        session.io.unchanged(
+            "the key already was as at that index",
+            "`kv history list` shows the index of each version.",
+        );
+    }
     Ok(())
 }
 
@@ -223,5 +274,36 @@ fn purge(session: &mut Context<'_, '_>) -> Outcome {
     let result: Value =
         answer.and_then(|answer| answer.json()).map_err(Failure::request("Error purging the history"))?;
     session.io.say(format!("Success! Versions purged: {}", result["Purged"]));
+    let is_single = !session.flags.bool("recurse");
+    if result["Purged"] == 0 {
+        let remedy = match is_single {
+            true => "To purge the keys under a prefix, add -recurse.",
+            false => {
+                "`kv history list -recurse` shows the versions. A current value stays until it is overwritten."
+            }
+        };
+        session.io.unchanged(format!("{key:?} had no earlier version to purge"), remedy);
+    } else if is_single && (key.is_empty() || key.ends_with('/')) {
+        session.io.warn(
+            "Warning: the keys under this prefix keep their versions. To purge them too, add -recurse.",
+        );
+    }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bounds_may_have_units() {
+        let sizes = ["7", "16MiB", "2 kb", "MiB", "1M", "-1", "99999999999GiB"].map(size);
+        assert_eq!(sizes, [Some(7), Some(16 << 20), Some(2000), None, None, None, None]);
+        for (text, hours) in [("30d", "720h"), ("1.5d", "36h"), ("1d12h", "24h12h"), ("5m", "5m")] {
+            assert_eq!(without_days(text).unwrap(), hours);
+        }
+        for text in ["d", "1day", "infd", "1w"] {
+            assert!(without_days(text).is_err(), "{text}");
+        }
+    }
 }

@@ -9,7 +9,7 @@ use crate::{
 use api_client::blocking::Params;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) static COMMAND: Command = Command {
     path: "kv import",
@@ -40,7 +40,19 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let entries: Vec<(String, Vec<u8>, Entry)> =
         entries.into_iter().map(|entry| decode_entry(&prefix, entry)).collect::<Result<_, _>>()?;
     let client = session.client()?;
+    if entries.is_empty() {
+        session.io.unchanged(
+            "DATA has no entries",
+            "Check the prefix and the token of the `kv export` that made it.",
+        );
+    }
+    let mut written = BTreeSet::new();
     for (key, value, entry) in entries {
+        if !written.insert((entry.partition.clone(), entry.namespace.clone(), key.clone())) {
+            session
+                .io
+                .warn(format!("Warning: DATA has the key {key:?} more than once, and the last value stays."));
+        }
         let flags = if entry.flags == 0 { String::new() } else { entry.flags.to_string() };
         // The command line's namespace and partition override the file's.
         let mut query = client.scoped(Params::new().with_some("flags", &flags));
@@ -50,7 +62,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             }
         }
         client.put(&format!("/v1/kv/{key}"), query, value).map_err(Failure::request(failed(&key)))?;
-        session.io.say(format!("Imported: {key}"));
+        session.io.say_name(format!("Imported: {key}"));
     }
     Ok(())
 }

@@ -40,9 +40,15 @@ fn counted(keys: usize) -> String {
     format!("{keys} {}", if keys == 1 { "key" } else { "keys" })
 }
 
-/// A key for a list of one per line, with its control characters escaped.
-fn listed(key: &str) -> String {
-    key.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+/// Warns that a `*` in a prefix is no wildcard.
+fn warn_of_star(session: &mut Context<'_, '_>, prefix: &str, group: &str) {
+    if let Some((before, _)) = prefix.split_once('*') {
+        let meant = if before.is_empty() { "/" } else { before };
+        session.io.warn(format!(
+            "Warning: a prefix is literal, so this one covers only keys that contain the *. \
+             To cover all keys under {meant:?}, run `kv {group} disable` for {prefix:?} and enable {meant:?}."
+        ));
+    }
 }
 
 /// Fetches a list of objects, and prints it as JSON or as a table of the given fields.
@@ -59,7 +65,11 @@ fn print_list(session: &mut Context<'_, '_>, path: &str, query: Params, fields: 
     };
     let mut table = vec![fields.iter().map(|field| (*field).to_owned()).collect()];
     table.extend(rows.iter().map(|row| fields.iter().map(|field| cell(&row[field])).collect()));
-    session.io.say(if json { watch::indent(&answer.text(), 4) } else { columns(&table) });
+    if json {
+        session.io.say_json(watch::indent(&answer.text(), 4));
+    } else {
+        session.io.say(columns(&table));
+    }
     if rows.is_empty() {
         session.warn_if_filtered(&client);
     }

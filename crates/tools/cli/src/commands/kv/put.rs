@@ -94,6 +94,17 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     } else {
         (query, "Data written to", format!("Error! Did not write to {key}"))
     };
+    if acquire || release {
+        session.warn_of_ignored(&["cas", "modify-index"], "with -acquire and -release");
+    } else {
+        session.warn_of_ignored(&["session"], "without -acquire or -release");
+        if !cas {
+            session.warn_of_ignored(&["modify-index"], "without -cas, so the write is unconditional");
+        }
+    }
+    if acquire && release {
+        session.warn_of_ignored(&["release"], "with -acquire");
+    }
     let client = session.client()?;
     let answer = client
         .put(&format!("/v1/kv/{key}"), client.scoped(query), data)

@@ -1,11 +1,18 @@
 //! `kv replication`.
 
-use super::{FORMAT, print_list, required_argument};
+use super::{FORMAT, print_list, required_argument, warn_of_star};
 use crate::{
-    commands::{Command, Common, Context, Failure, Outcome},
+    commands::{Command, Common, Context, Failure, Outcome, lookup::try_read},
     flags::{Flag, Kind},
 };
-use api_client::blocking::Params;
+use api_client::blocking::{Client, Params};
+use serde_json::Value;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long `enable` waits for the first listing of the prefix, or its failure.
+const FIRST_SYNC_WAIT: Duration = Duration::from_secs(3);
+const PREFIXES_PATH: &str = "/v1/kv-replication/prefixes";
 
 pub(crate) static ENABLE: Command = Command {
     path: "kv replication enable",
@@ -44,7 +51,41 @@ fn enable(session: &mut Context<'_, '_>) -> Outcome {
     let answer = client.put(&format!("/v1/kv-replication/prefix/{prefix}"), client.scoped(query), "");
     answer.map_err(Failure::request("Error enabling replication"))?;
     session.io.say(format!("Success! Replicating prefix: {prefix}"));
+    warn_of_star(session, &prefix, "replication");
+    let is_waiting = |row: &Value| row["Prefix"] == prefix && row["Ready"] == false;
+    let begun = Instant::now();
+    while try_read::<Vec<Value>>(&client, PREFIXES_PATH, Params::new())
+        .is_some_and(|rows| rows.iter().any(is_waiting))
+    {
+        if let Some(error) = last_error(&client).filter(|error| error.contains(&format!("{prefix:?}"))) {
+            session.io.warn(failing(&error));
+            break;
+        }
+        if begun.elapsed() > FIRST_SYNC_WAIT {
+            session.io.warn(
+                "Note: the prefix is not ready yet, so keys may be missing. `kv replication prefixes` shows when it is, or why not.",
+            );
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
     Ok(())
+}
+
+/// Why the replication of keys fails, if it does and the token may know.
+fn last_error(client: &Client) -> Option<String> {
+    let view: Value = try_read(client, "/v1/operator/federation", Params::new())?;
+    let keys =
+        view["Replication"].as_array()?.iter().find(|one| one["Kind"] == "kv" && one["Healthy"] == false)?;
+    keys["LastError"].as_str().filter(|error| !error.is_empty()).map(str::to_owned)
+}
+
+fn failing(error: &str) -> String {
+    let remedy = match error.contains("token") || error.contains("Permission denied") {
+        true => "The token in acl.tokens.replication needs a key_prefix rule for it with policy = \"list\".",
+        false => "`operator federation` shows whether the primary is reachable.",
+    };
+    format!("Warning: replication fails, and is retried: {error}\n{remedy}")
 }
 
 fn disable(session: &mut Context<'_, '_>) -> Outcome {
@@ -59,10 +100,9 @@ fn disable(session: &mut Context<'_, '_>) -> Outcome {
 
 fn prefixes(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
-    print_list(
-        session,
-        "/v1/kv-replication/prefixes",
-        Params::new(),
-        &["Prefix", "Ready", "PrimaryIndex", "LastSync"],
-    )
+    print_list(session, PREFIXES_PATH, Params::new(), &["Prefix", "Ready", "PrimaryIndex", "LastSync"])?;
+    if let Some(error) = last_error(&session.client()?) {
+        session.io.warn(failing(&error));
+    }
+    Ok(())
 }

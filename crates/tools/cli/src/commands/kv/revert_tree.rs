@@ -1,7 +1,10 @@
 //! `kv history revert -recurse`.
 
-use super::{counted, listed};
-use crate::commands::{Context, Failure, Outcome};
+use super::counted;
+use crate::{
+    commands::{Context, Failure, Outcome},
+    text::printable,
+};
 use api_client::blocking::Params;
 use serde::Deserialize;
 
@@ -46,7 +49,7 @@ pub(super) fn run(session: &mut Context<'_, '_>, prefix: &str) -> Outcome {
         .map_err(Failure::request(format!("Error reverting prefix {prefix}")))?;
     if is_dry_run {
         for (verb, keys) in [("restore", &restored), ("delete", &deleted)] {
-            keys.iter().for_each(|key| session.io.say(format!("{verb} {}", listed(key))));
+            keys.iter().for_each(|key| session.io.say(format!("{verb} {}", printable(key))));
         }
     }
     if earliest {
@@ -54,9 +57,9 @@ pub(super) fn run(session: &mut Context<'_, '_>, prefix: &str) -> Outcome {
             "Warning: no write at or before that time is on record, so the earliest known state is used.",
         );
     }
-    forgotten.iter().for_each(|key| session.io.warn(format!("No longer in the history: {}", listed(key))));
+    forgotten.iter().for_each(|key| session.io.warn(format!("No longer in the history: {}", printable(key))));
     failed.iter().for_each(|Refusal { key, error }| {
-        session.io.warn(format!("Not reverted: {}: {}", listed(key), listed(error)));
+        session.io.warn(format!("Not reverted: {}: {}", printable(key), printable(error)));
     });
     let [restored, deleted] = [restored, deleted].map(|keys| counted(keys.len()));
     let is_whole = complete && forgotten.is_empty() && failed.is_empty();

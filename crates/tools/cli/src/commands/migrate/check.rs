@@ -76,9 +76,11 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         })?);
     }
     let summary = Summary::new(findings);
-    session.io.say(match json {
-        true => serde_json::to_string_pretty(&summary).map_err(|e| Failure::new(e.to_string()))?,
-        false => summary.to_string(),
-    });
+    match json {
+        true => session
+            .io
+            .say_json(serde_json::to_string_pretty(&summary).map_err(|e| Failure::new(e.to_string()))?),
+        false => session.io.say(summary.to_string()),
+    }
     if summary.errors > 0 { Err(Failure::silent(PROBLEMS)) } else { Ok(()) }
 }

@@ -137,6 +137,7 @@ fn set(session: &mut Context<'_, '_>) -> Outcome {
     let client = session.client()?;
     let mut config = configuration(&client)?;
     let index = config.get("ModifyIndex").and_then(Value::as_u64).unwrap_or(0);
+    let is_same = changes.iter().all(|(member, value)| config.get(member) == Some(value));
     config.append(&mut changes);
     let answer = client
         .put(
@@ -149,6 +150,12 @@ fn set(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new("Configuration could not be atomically updated, please try again"));
     }
     session.io.say("Configuration updated!");
+    if is_same {
+        session.io.unchanged(
+            "no option differs from the stored configuration",
+            "`operator autopilot get-config` shows it.",
+        );
+    }
     Ok(())
 }
 
@@ -207,7 +214,7 @@ fn state(session: &mut Context<'_, '_>) -> Outcome {
         .get("/v1/operator/autopilot/state", client.scoped(Params::new()))
         .map_err(Failure::request("Error querying Autopilot state"))?;
     if format == "json" {
-        session.io.say(::watch::indent(&answer.text(), 4));
+        session.io.say_json(::watch::indent(&answer.text(), 4));
         return Ok(());
     }
     let state: State = answer.json().map_err(Failure::request("Error querying Autopilot state"))?;

@@ -4,12 +4,13 @@ use crate::{
     commands::{
         Command, Common, Context, Failure, Outcome,
         acl::format::{FORMAT, Format},
+        lookup::is_absent,
     },
     flags::{Flag, Kind},
     table::{columns, row},
     text::quote,
 };
-use api_client::blocking::Params;
+use api_client::{Path, blocking::Params};
 use serde_json::{Value, json};
 use types::names::DEFAULT;
 
@@ -68,6 +69,7 @@ fn export(session: &mut Context<'_, '_>) -> Outcome {
     let mut entry = found.into_iter().next().unwrap_or_else(|| json!({ "Kind": "exported-services" }));
     let index = entry["ModifyIndex"].as_u64().unwrap_or(0);
     let tenancy = client.tenancy();
+    let before = entry.clone();
     add(&mut entry, tenancy.namespace(), &name, &[("Peer", &peers), ("Partition", &partitions)]);
     let query = client.scoped(Params::new()).with("cas", index.to_string());
     let answer = client
@@ -80,6 +82,17 @@ fn export(session: &mut Context<'_, '_>) -> Outcome {
     let to = to.iter().filter(|(_, names)| !names.is_empty());
     let to: Vec<_> = to.map(|(what, names)| format!("to {what} {}", quote(names))).collect();
     session.io.say(format!("Successfully exported service {} {}", quote(&name), to.join(" and ")));
+    if entry == before {
+        session.io.unchanged(
+            "the service was already exported to them",
+            "`services exported-services` lists the exports.",
+        );
+    }
+    for peer in peers.split(',').map(str::trim).filter(|peer| !peer.is_empty()) {
+        if is_absent(&client, Path::of("/v1/peering/", peer), Params::new()) {
+            session.io.warn(format!("Warning: there is no peering {peer:?}, so it gets nothing yet. `peering list` lists the peerings."));
+        }
+    }
     Ok(())
 }
 

@@ -63,6 +63,10 @@ fn register(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new("Service registration requires arguments or -id, not both."));
     }
     let all = if flags.args.is_empty() { vec![from_flags(session)?] } else { services_in_files(session)? };
+    if !session.flags.args.is_empty() {
+        let flags = ["address", "port", "socket", "kind", "meta", "tag", "tagged-address"];
+        session.warn_of_ignored(&flags, "with files: write it into the service's definition");
+    }
     let client = session.client()?;
     for service in all {
         send(&client, &service)?;

@@ -187,7 +187,7 @@ fn inspect(session: &mut Context<'_, '_>) -> Outcome {
     let report = Report { meta: facts, stats, stats_kv, total_size, total_size_kv, losses };
     if format == "json" {
         let json = serde_json::to_string(&report).map_err(|e| Failure::new(e.to_string()))?;
-        session.io.say(::watch::indent(&json, 3));
+        session.io.say_json(::watch::indent(&json, 3));
     } else {
         session.io.say(pretty(&report, details));
     }

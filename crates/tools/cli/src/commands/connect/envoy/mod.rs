@@ -223,7 +223,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     let text = serde_json::to_string_pretty(&document).map_err(|e| Failure::new(e.to_string()))?;
     if session.flags.bool("bootstrap") {
-        session.io.say(text);
+        session.io.say_json(text);
         return Ok(());
     }
     exec_envoy(session, &text)

@@ -1,0 +1,154 @@
+//! Makes this agent's observation, with only what its reader may see.
+
+use super::{findings, is_older, leader, own};
+use crate::agent::Agent;
+use acl::{Caller, Level, Permission, Resource};
+use diagnosis::{Finding, Kind, Observation, Probe, Protocol};
+use futures_util::future::{join, join_all};
+use rpc::{Consensus as _, PROBE_TIMEOUT};
+use runtime::BoxFuture;
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use tokio::time::{Instant, timeout};
+use types::{Str, Tenancy, member::MemberStatus};
+
+/// An observation is shared for this long.
+const SHARED_FOR: Duration = Duration::from_millis(250);
+
+/// The servers that should run, with their RPC address and, if gossip knows them, their gossip address.
+pub(super) fn servers(agent: &Agent) -> BTreeMap<Str, (SocketAddr, Option<SocketAddr>)> {
+    let (datacenter, members) =
+        (agent.base.config.load().node.datacenter.clone(), agent.gossip.members.pool().servers());
+    let known =
+        members.iter().filter(|member| matches!(member.status, MemberStatus::Alive | MemberStatus::Failed));
+    let own = known
+        .filter_map(|member| Some((member.server()?, member.addr)))
+        .filter(|(one, _)| one.datacenter == datacenter);
+    let mut all = BTreeMap::from_iter(own.map(|(one, gossip)| (one.name, (one.rpc_addr, Some(gossip)))));
+    for one in agent.server.iter().flat_map(|server| server.consensus.configuration().servers) {
+        if all.values().all(|(address, _)| *address != one.address) {
+            let name = if one.name.is_empty() { one.address.to_string().into() } else { one.name };
+            all.entry(name).or_insert((one.address, None));
+        }
+    }
+    all
+}
+
+async fn probe(agent: &Agent, server: Str, (rpc, gossip): (SocketAddr, Option<SocketAddr>)) -> Vec<Probe> {
+    let made = |protocol, address: SocketAddr, error| Probe {
+        server: server.clone(),
+        protocol,
+        address: address.to_string().into(),
+        error,
+    };
+    let peek = async {
+        let (address, pool) = (gossip?, agent.gossip.members.pool());
+        let error = match timeout(PROBE_TIMEOUT, pool.peek(&address.to_string(), true)).await {
+            Ok(result) => result.err().map(|error| error.to_string()),
+            Err(_elapsed) => Some(format!("no answer within {} s", PROBE_TIMEOUT.as_secs())),
+        };
+        Some(made(Protocol::Gossip, address, error))
+    };
+    let (error, peeked) = join(agent.service.probe_server(rpc), peek).await;
+    [made(Protocol::Rpc, rpc, error.map(String::from))].into_iter().chain(peeked).collect()
+}
+
+/// This agent's whole observation.
+pub(super) async fn whole(agent: &Agent) -> Observation {
+    let mut shared = agent.doctor.observed.lock().await;
+    if let Some((_, seen)) = shared.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
+        return Observation { now_ms: agent.base.world.clock.unix_ms(), ..seen.clone() };
+    }
+    let node = agent.base.config.load().node.name.0.clone();
+    let others = servers(agent).into_iter().filter(|(name, _)| agent.server.is_none() || *name != node);
+    let (probes, dns) =
+        join(join_all(others.map(|(name, addresses)| probe(agent, name, addresses))), own::dns_token(agent))
+            .await;
+    let mut findings = findings(agent).await;
+    // A proxy lacks the current configuration for a moment after each change.
+    findings.retain(|one| one.kind != Kind::ProxyStale || one.age_s > 0);
+    findings.extend(leader::unchecked(agent).into_iter().chain(dns));
+    let has_older = agent.gossip.members.all().iter().any(is_older);
+    let seen = Observation {
+        node,
+        is_server: agent.server.is_some(),
+        has_leader: agent.server.as_ref().is_some_and(own::has_leader),
+        is_leader: leader::leading(agent).is_some(),
+        now_ms: agent.base.world.clock.unix_ms(),
+        uptime_s: agent.doctor.uptime_s(),
+        agents: agent
+            .gossip
+            .members
+            .all()
+            .iter()
+            .filter(|member| member.status == MemberStatus::Alive)
+            .count(),
+        backup_age_s: agent.service.backup_age_s(),
+        probes: probes.concat(),
+        findings,
+        unknown: Vec::from_iter(
+            has_older.then(|| ("agents older than 0.4.0".to_owned(), "they report nothing".to_owned())),
+        ),
+    };
+    *shared = Some((Instant::now(), seen.clone()));
+    seen
+}
+
+pub(super) fn is_operator(reader: &Caller) -> bool {
+    reader.rights.has(&Permission::of(Resource::Operator, Level::Read))
+}
+
+/// Removes what `reader` may not see. Without `operator:read`, that is all but this agent itself and the state of readable members.
+pub(super) fn restrict(agent: &Agent, mut seen: Observation, reader: &Caller) -> Option<Observation> {
+    let may = |resource, tenancy: &Tenancy, name: &str| reader.may(resource, Level::Read, tenancy, name);
+    let (is_operator, servers) = (is_operator(reader), servers(agent));
+    let tenancy = agent.base.config.load().node.tenancy.node_scope();
+    let reads_agent = may(Resource::Agent, &tenancy, &seen.node);
+    if !(reads_agent || is_operator && (seen.is_server || may(Resource::Node, &tenancy, &seen.node))) {
+        return None;
+    }
+    let is_visible = |one: &Finding| {
+        let reads_node = may(Resource::Node, &one.tenancy.node_scope(), &one.node);
+        let is_server = servers.contains_key(&one.node) && one.tenancy.node_scope().is_default();
+        let reads_place = match one.kind {
+            _ if one.node == seen.node
+                && one.tenancy.node_scope() == tenancy
+                && one.key != diagnosis::tag::NAME =>
+            {
+                is_operator
+                    || !matches!(
+                        one.kind,
+                        Kind::ReplicationFailing | Kind::ReplicationHeld | Kind::CaFailing | Kind::Overloaded
+                    )
+            }
+            Kind::ServerDown | Kind::NodeFailed if reads_node => true,
+            Kind::PeeringFailing => is_operator && may(Resource::Peering, &one.tenancy, ""),
+            _ => is_operator && (one.node.is_empty() || is_server || reads_node),
+        };
+        // The evidence of a gateway is a check's output.
+        let reads_output = one.kind != Kind::GatewayDown || reads_node;
+        reads_place
+            && reads_output
+            && (one.service.is_empty() || may(Resource::Service, &one.tenancy, &one.service))
+    };
+    let (visible, hidden): (Vec<_>, Vec<_>) =
+        std::mem::take(&mut seen.findings).into_iter().partition(is_visible);
+    if !hidden.is_empty() {
+        let needs = "the token lacks operator:read, peering:read, or node:read or service:read for them";
+        seen.unknown.push(("some findings".to_owned(), needs.to_owned()));
+    }
+    seen.findings = visible;
+    if !is_operator {
+        seen.probes.retain(|probe| may(Resource::Node, &Tenancy::default(), &probe.server));
+        (seen.agents, seen.backup_age_s) = (0, None);
+    }
+    Some(seen)
+}
+
+impl rpc::Observer for Agent {
+    fn observe<'a>(&'a self, reader: &'a Caller) -> BoxFuture<'a, Str> {
+        Box::pin(async move {
+            let seen = restrict(self, whole(self).await, reader);
+            serde_json::to_string(&seen).unwrap_or_default().into()
+        })
+    }
+}

@@ -1,0 +1,126 @@
+//! What one agent knows. It travels as JSON, so that releases can add fields.
+
+use crate::{Kind, Severity};
+use serde::{Deserialize, Serialize};
+use types::{Str, Tenancy};
+
+/// The patience of a finding that its circumstances make critical.
+const CRITICAL_PATIENCE_S: u64 = 15;
+
+/// One problem in one place.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Finding {
+    /// What is wrong.
+    pub kind: Kind,
+    /// The datacenter that has the problem, if it is not the observer's.
+    pub datacenter: Str,
+    /// The node that has it; empty for a whole datacenter.
+    pub node: Str,
+    /// The partition of the node, and the namespace of the service.
+    pub tenancy: Tenancy,
+    /// The service that the evidence is about, if any. A reader needs `service:read` on it.
+    pub service: Str,
+    /// Distinguishes findings that are otherwise in the same place.
+    pub key: Str,
+    /// What was seen.
+    pub evidence: String,
+    /// For how many seconds it is known to have lasted.
+    pub age_s: u64,
+    /// Whether it is critical, whatever its kind.
+    pub is_critical: bool,
+}
+
+/// What stays the same while a finding lasts.
+pub(crate) type Identity = (Kind, Str, Str, Tenancy, Str, Str);
+
+impl Finding {
+    /// A finding about a node, or with an empty name about the observer's datacenter.
+    pub fn new(kind: Kind, node: &str, evidence: impl Into<String>) -> Self {
+        Self {
+            kind,
+            datacenter: Str::default(),
+            node: Str::new(node),
+            tenancy: Tenancy::default(),
+            service: Str::default(),
+            key: Str::default(),
+            evidence: evidence.into(),
+            age_s: 0,
+            is_critical: false,
+        }
+    }
+
+    /// Sets [`Self::tenancy`] and [`Self::service`].
+    pub fn about(self, tenancy: &Tenancy, service: &str) -> Self {
+        Self { tenancy: tenancy.clone(), service: Str::new(service), ..self }
+    }
+
+    /// Sets [`Self::key`].
+    pub fn keyed(self, key: &str) -> Self {
+        Self { key: Str::new(key), ..self }
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        let Self { kind, datacenter, node, tenancy, service, key, .. } = self.clone();
+        (kind, datacenter, node, tenancy, service, key)
+    }
+
+    /// The severity that it has if it lasts.
+    pub(crate) fn eventual_severity(&self) -> Severity {
+        if self.is_critical { Severity::Critical } else { self.kind.described().severity }
+    }
+
+    pub(crate) fn severity(&self) -> Severity {
+        let patience_s = self.kind.described().patience_s;
+        let patience_s = if self.is_critical { patience_s.min(CRITICAL_PATIENCE_S) } else { patience_s };
+        if self.age_s < patience_s { Severity::Notice } else { self.eventual_severity() }
+    }
+}
+
+/// One of a server's TCP ports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
+pub enum Protocol {
+    Rpc,
+    Gossip,
+}
+
+/// One attempt to reach a server.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Probe {
+    /// The server's name.
+    pub server: Str,
+    /// The port's purpose.
+    pub protocol: Protocol,
+    /// The address that was dialed.
+    pub address: Str,
+    /// Why it has failed, if it has.
+    pub error: Option<String>,
+}
+
+/// What one agent knows.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Observation {
+    /// The agent's name.
+    pub node: Str,
+    /// Whether it is a server.
+    pub is_server: bool,
+    /// Whether it leads with a quorum, or hears from a leader.
+    pub has_leader: bool,
+    /// Whether it has made the findings that only a leader can.
+    pub is_leader: bool,
+    /// Its wall clock, in Unix milliseconds.
+    pub now_ms: u64,
+    /// Seconds since it started.
+    pub uptime_s: u64,
+    /// The live agents that it knows.
+    pub agents: usize,
+    /// Seconds since it last served a whole snapshot.
+    pub backup_age_s: Option<u64>,
+    /// Its attempts to reach the other servers.
+    pub probes: Vec<Probe>,
+    /// What its own state shows.
+    pub findings: Vec<Finding>,
+    /// What it could not examine, or the reader may not see: the subject and the reason.
+    pub unknown: Vec<(String, String)>,
+}

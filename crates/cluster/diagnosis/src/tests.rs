@@ -1,0 +1,176 @@
+use crate::*;
+use types::{Str, Tenancy};
+
+const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+
+/// The observations of three servers and a client. `fails` decides each probe from its agent, server and protocol.
+fn world(answering: &[&str], fails: impl Fn(&str, &str, Protocol) -> bool) -> Vec<Observation> {
+    let observe = |node: &&str| {
+        let others = SERVERS.into_iter().filter(|server| server != node);
+        let probes =
+            others.flat_map(|server| [Protocol::Rpc, Protocol::Gossip].map(|protocol| (server, protocol)));
+        let probe = |(server, protocol): (&str, _)| Probe {
+            server: server.into(),
+            protocol,
+            address: Str::default(),
+            error: fails(node, server, protocol).then(|| "timed out".to_owned()),
+        };
+        let is_server = SERVERS.contains(node);
+        let probes = probes.map(probe).collect();
+        Observation {
+            node: (*node).into(),
+            is_server,
+            has_leader: is_server,
+            is_leader: *node == "s1",
+            uptime_s: 600,
+            probes,
+            ..Observation::default()
+        }
+    };
+    answering.iter().map(observe).collect()
+}
+
+fn report(all: Vec<Observation>) -> Report {
+    let answers =
+        all.into_iter().map(|seen| Answer { result: Ok(seen), sent_ms: 0, received_ms: 0 }).collect();
+    Report::new(&[Datacenter { name: "dc1".into(), answers }], Vec::new(), Vec::new())
+}
+
+fn first(report: &Report) -> (&str, &str, Status) {
+    (&report.findings[0].kind, &report.findings[0].occurrences[0].node, report.status)
+}
+
+fn healthy() -> Vec<Observation> {
+    world(&["s1", "s2", "s3", "c"], |_, _, _| false)
+}
+
+#[test]
+fn a_blocked_port_is_blamed_on_the_right_end() {
+    assert_eq!((report(healthy()).status, report(healthy()).findings), (Status::Passing, Vec::new()));
+    for (protocol, kind) in [(Protocol::Rpc, "server-unreachable"), (Protocol::Gossip, "gossip-unreachable")]
+    {
+        for (from, to, node, direction) in [
+            ("", "s2", "s2", "Inbound"),
+            ("s2", "", "s2", "Outbound"),
+            ("c", "", "c", "Outbound"),
+            ("s1", "s3", "s3", "Inbound"),
+            ("c", "s3", "c", "Outbound"),
+        ] {
+            let fails = |a: &str, b: &str, own| own == protocol && a.starts_with(from) && b.starts_with(to);
+            let found = report(world(&["s1", "s2", "s3", "c"], fails));
+            assert_eq!((first(&found), found.findings[0].count), ((kind, node, Status::Warning), 1));
+            assert!(found.findings[0].occurrences[0].evidence.starts_with(direction));
+        }
+    }
+}
+
+#[test]
+fn a_server_that_is_down_raises_an_alarm_only_when_that_lasts_or_costs_the_quorum() {
+    for (age_s, leaderless_s, status) in [
+        (5, None, Status::Passing),
+        (5, Some(3), Status::Passing),
+        (60, None, Status::Warning),
+        (20, Some(20), Status::Critical),
+    ] {
+        let mut all = world(&["s1", "s2", "c"], |_, server, _| server == "s3");
+        all[0].findings.push(Finding { age_s, ..Finding::new(Kind::ServerDown, "s3", "") });
+        all[0].findings.push(Finding::new(Kind::MixedVersions, "", ""));
+        for seen in all.iter_mut().filter(|_| leaderless_s.is_some()).take(2) {
+            seen.has_leader = false;
+            seen.findings.push(Finding {
+                age_s: leaderless_s.unwrap(),
+                ..Finding::new(Kind::NoLeader, &seen.node, "")
+            });
+        }
+        assert_eq!(first(&report(all)), ("server-down", "s3", status));
+    }
+}
+
+#[test]
+fn a_datacenter_is_unreachable_only_if_no_server_reaches_it() {
+    for (observers, kind, node) in [(1, "server-unreachable", "s1"), (3, "datacenter-unreachable", "")] {
+        let mut all = healthy();
+        let lost = Finding { datacenter: "dc2".into(), ..Finding::new(Kind::DatacenterUnreachable, "", "") };
+        all.iter_mut().take(observers).for_each(|seen| seen.findings.push(lost.clone()));
+        assert_eq!(first(&report(all)), (kind, node, Status::Passing));
+    }
+}
+
+#[test]
+fn a_server_that_runs_but_has_not_reported_is_unknown() {
+    let found = report(world(&["s1", "s2"], |_, _, _| false));
+    assert_eq!((found.status, found.unknown[0].subject.as_str()), (Status::Unknown, "the state of s3"));
+    let mut all = healthy();
+    all[0].is_leader = false;
+    assert_eq!(report(all).status, Status::Unknown);
+    assert_eq!(report(Vec::new()).status, Status::Unknown);
+}
+
+#[test]
+fn a_clock_is_skewed_only_beyond_the_time_that_its_answer_took() {
+    for (received_ms, count) in [(100, 1), (25_000, 0)] {
+        let mut answers = Vec::from_iter(healthy().into_iter().map(|seen| Answer {
+            result: Ok(seen),
+            sent_ms: 0,
+            received_ms: 0,
+        }));
+        answers[1].result.as_mut().unwrap().now_ms = 30_000;
+        answers[1].received_ms = received_ms;
+        let found = Report::new(&[Datacenter { name: "dc1".into(), answers }], Vec::new(), Vec::new());
+        assert_eq!(found.findings.len(), count);
+        assert!(
+            count == 0 || found.findings[0].occurrences[0].evidence.starts_with("It is 30 s ahead"),
+            "{found:?}"
+        );
+    }
+}
+
+#[test]
+fn a_backup_is_old_only_if_no_server_can_have_served_one() {
+    for (uptime_s, backup_age_s, count) in
+        [(999_999, None, 1), (999_999, Some(500_000), 1), (999_999, Some(9), 0), (9, None, 0)]
+    {
+        let mut all = healthy();
+        all.iter_mut().for_each(|seen| seen.uptime_s = 999_999);
+        (all[0].uptime_s, all[0].backup_age_s) = (uptime_s, backup_age_s);
+        assert_eq!(report(all).findings.len(), count);
+    }
+}
+
+#[test]
+fn a_thousand_failed_nodes_are_one_finding() {
+    let mut all = healthy();
+    let failed = Vec::from_iter((0..1000).map(|n| Finding::new(Kind::NodeFailed, &format!("n{n}"), "")));
+    all.iter_mut().for_each(|seen| seen.findings.clone_from(&failed));
+    let found = report(all).findings;
+    assert_eq!((found.len(), found[0].count, found[0].occurrences.len()), (1, 1000, 10));
+}
+
+#[test]
+fn the_age_of_a_finding_starts_again_after_a_pause() {
+    let mut tracker = Tracker::default();
+    let mut age = |now_s, count| {
+        let mut all = vec![Finding::new(Kind::DiskSlow, "n", format!("{now_s}")); count];
+        tracker.update(&mut all, now_s);
+        all.first().map(|one| one.age_s)
+    };
+    assert_eq!([age(5, 1), age(9, 1), age(12, 0), age(20, 1)], [Some(0), Some(4), None, Some(0)]);
+}
+
+#[test]
+fn a_tag_is_small_and_steady_and_keeps_its_service() {
+    let denied = |evidence: &str, service: &str| {
+        Finding::new(Kind::ServiceTokenDenied, "n", evidence).about(&Tenancy::new("p", "shop"), service)
+    };
+    let tag = tag::encode(&[denied("1 time", "web")], true, "").unwrap();
+    assert_eq!(Vec::from_iter(tag::decode(&tag, "n", "p")), [denied("1 time", "web").keyed(tag::NAME)]);
+    assert_eq!(tag::encode(&[denied("2 times", "web")], true, &tag).unwrap(), tag);
+    assert!(!tag::encode(&[denied("web", "web")], false, &tag).unwrap().contains("web"));
+    assert_eq!(tag::encode(&[], true, &tag), None);
+    let many = Vec::from_iter(Kind::ALL.iter().map(|kind| Finding::new(*kind, "n", "é\"".repeat(300))));
+    assert!(tag::encode(&many, true, "").unwrap().len() <= 320);
+    // Evidence never travels without the service that guards it.
+    assert!(!tag::encode(&[denied("secret", &"s".repeat(400))], true, "").unwrap().contains("secret"));
+    let newer = Vec::from_iter(tag::decode(r#"[["later", "", "", "x"]]"#, "n", ""));
+    assert_eq!((newer[0].kind, tag::decode("{", "n", "").count()), (Kind::Other, 0));
+}

@@ -1,0 +1,53 @@
+//! `/v1/operator/doctor`: what is wrong in this datacenter and in those federated with it. Not in Consul.
+
+use super::{common::ReplyFuture, config_plan};
+use crate::{context::Ctx, error::HttpError, port::Examination, reply::Reply};
+use bytes::Bytes;
+use diagnosis::{Finding, Kind, Report, Unknown};
+use std::time::Duration;
+
+/// Config entries are checked beside the examination, and without a leader not at all.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) fn report<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        let skips_config = ctx.flag("skip-config")?;
+        let config = async { if skips_config { (Vec::new(), None) } else { config_problems(ctx).await } };
+        let (examined, (problems, reason)) = tokio::join!(biased; ctx.agent().examine(ctx.token()), config);
+        let Examination { datacenters, mut unknown } = examined?;
+        let datacenter = types::names::fold(&ctx.config.datacenter);
+        let problems = problems.into_iter().map(|problem| Finding {
+            datacenter: datacenter.clone(),
+            ..Finding::new(Kind::ConfigProblem, "", &problem).keyed(&problem)
+        });
+        let problems = problems.collect();
+        unknown.extend(reason.map(|reason| Unknown {
+            datacenter,
+            subject: "config entries".to_owned(),
+            reason,
+        }));
+        let report = Report::new(&datacenters, problems, unknown);
+        serde_json::to_vec(&report).map(Reply::json).map_err(|error| HttpError::internal(error.to_string()))
+    })
+}
+
+/// The problems of `config check`, and why they may not be all.
+async fn config_problems(ctx: &Ctx<'_>) -> (Vec<String>, Option<String>) {
+    let check = async {
+        let is_anonymous = ctx.config.acl_enabled && ctx.token().is_empty();
+        let is_limited = is_anonymous && !ctx.agent().caller(&ctx.token()).await?.rights.allows_everything();
+        // An anonymous client must not learn whether ACLs filtered the results.
+        if is_limited { Ok((Vec::new(), true)) } else { config_plan::problems(ctx).await }
+    };
+    match tokio::time::timeout(CONFIG_TIMEOUT, check).await {
+        // What the token cannot read would count as missing.
+        Ok(Ok((_, true))) => {
+            (Vec::new(), Some("the token cannot read all entries, services and nodes".to_owned()))
+        }
+        Ok(Ok((problems, false))) => (problems.iter().map(ToString::to_string).collect(), None),
+        Ok(Err(error)) => (Vec::new(), Some(error.text)),
+        Err(_elapsed) => {
+            (Vec::new(), Some(format!("the check took more than {} s", CONFIG_TIMEOUT.as_secs())))
+        }
+    }
+}
