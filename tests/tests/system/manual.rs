@@ -88,3 +88,8 @@ fn kv_replication() -> Result<()> {
 fn federation() -> Result<()> {
     follow("how-to/federation.md")
 }
+
+#[test]
+fn production() -> Result<()> {
+    follow("how-to/production.md")
+}

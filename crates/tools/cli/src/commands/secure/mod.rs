@@ -1,17 +1,17 @@
-//! `secure`: generates the TLS, gossip encryption and ACL configuration of a new datacenter.
+//! `secure`: generates the TLS, gossip encryption and ACL configuration of a datacenter.
 
+mod federation;
 mod plan;
+mod tokens;
 
 use super::{Command, Common, Context, Failure, Outcome, tls};
 use crate::{
     flags::{Flag, Kind},
     text::os_error,
 };
-use api_client::{Settings, blocking};
 use base64::Engine as _;
 use connect_ca::{AgentCa, AgentCert, Role, agent_ca, agent_cert};
 use plan::{Agent, Plan};
-use serde_json::json;
 use std::{
     collections::BTreeSet,
     fs,
@@ -41,12 +41,19 @@ pub(super) static COMMAND: Command = Command {
             cd server-1 && praetor agent -config-dir=.\n\n\
             Existing files are never changed; another run creates only the missing ones.\n\
             Run `. DIRECTORY/env` to use the management token in later commands. Do not\n\
-            store DIRECTORY on the agents' hosts.",
+            store DIRECTORY on the agents' hosts.\n\n\
+            With -primary, the datacenter joins the federation of a running one: through\n\
+            mesh gateways if that has any, and otherwise directly.",
     flags: &[
         Flag::new(
             "add-client",
             Kind::List,
             "Add a client agent to the running datacenter; same format as -client.",
+        ),
+        Flag::new(
+            "add-gateway",
+            Kind::List,
+            "Add a client agent with a mesh gateway to the running datacenter or to a new secondary, as NAME=ADDRESS or NAME=ADDRESS,WAN_ADDRESS.",
         ),
         Flag::new(
             "add-server",
@@ -58,6 +65,12 @@ pub(super) static COMMAND: Command = Command {
         Flag::new("days", Kind::Int, "Validity of agent certificates, in days. Default: 365."),
         Flag::new("domain", Kind::Text, "Cluster domain. Default: consul."),
         Flag::new("grpc", Kind::Bool, "Open the gRPC port, which proxies need, on client agents too."),
+        Flag::new(
+            "primary",
+            Kind::Text,
+            "Directory of the running primary datacenter, of which the new one becomes a secondary.",
+        ),
+        Flag::new("replicate", Kind::List, "KV prefix that a secondary may replicate. May be repeated."),
         Flag::new("server", Kind::List, "Server, as ADDRESS or NAME=ADDRESS. May be repeated."),
         Flag::new("ui", Kind::Bool, "Serve the web UI on the servers."),
     ],
@@ -72,19 +85,30 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     };
     let of = |flag, server| session.flags.list(flag).iter().map(move |text| (text.clone(), server));
     let added: Vec<(String, bool)> = of("add-server", true).chain(of("add-client", false)).collect();
+    let (primary, gateways) =
+        (session.flags.given("primary").map(PathBuf::from), session.flags.list("add-gateway").to_vec());
     let stored = load_plan(&dir)?;
+    let is_secondary = stored.as_ref().map_or(primary.is_some(), |plan| plan.primary.is_some());
+    if !is_secondary && (primary.is_some() || !session.flags.list("replicate").is_empty()) {
+        return Err(Failure::new(
+            "-primary and -replicate are for a secondary datacenter, which needs -primary and a new directory",
+        ));
+    }
     let given = !session.flags.list("server").is_empty() || !session.flags.list("client").is_empty();
     let mut plan = match stored {
         Some(plan) if given => check_same_agents(session, plan)?,
         Some(plan) => plan,
-        None if !added.is_empty() => {
+        None if !added.is_empty() || (primary.is_none() && !gateways.is_empty()) => {
             return Err(Failure::new(format!(
-                "There is no {PLAN} in {}: -add-client and -add-server need a datacenter that this command generated",
+                "There is no {PLAN} in {}: -add-client, -add-gateway and -add-server need a datacenter that this command generated",
                 dir.display()
             )));
         }
         None => {
-            let plan = new_plan(session)?;
+            let mut plan = new_plan(session)?;
+            if let Some(source) = &primary {
+                federation::make_secondary(session, source, &dir, &mut plan)?;
+            }
             make_dir(&dir)?;
             save_plan(&dir, &plan)?;
             plan
@@ -94,13 +118,23 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let mut extended = plan.clone();
     for (text, server) in added {
         if let Some((name, address)) = extended.addition(&text, server).map_err(Failure::new)? {
-            extended.agents.push(Agent { name, address, server, added: server, token: new_secret()? });
+            extended.agents.push(Agent {
+                name,
+                address,
+                server,
+                added: server,
+                token: new_secret()?,
+                gateway: None,
+            });
         }
     }
+    gateways.iter().try_for_each(|text| federation::add_gateway(&mut extended, text))?;
     let mut created = write_ca_and_credentials(&dir, &plan)?;
+    let before = plan.primary.clone();
+    federation::replicate(session, &dir, &mut plan)?;
     for agent in extended.agents.split_off(plan.agents.len()) {
         // Create the agent's ACL token before saving the agent, so that a failure leaves no configuration with an invalid token.
-        create_agent_token(session, &dir, &plan, &agent)?;
+        tokens::create_for(&tokens::connect(session, &dir, &plan)?, &plan, &agent)?;
         plan.agents.push(agent);
         save_plan(&dir, &plan)?;
     }
@@ -113,7 +147,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
              Then, on the machine of a server:\n    . {}\n    praetor members",
             dir.join(ENV).display()
         ));
-    } else {
+        if plan.agents.iter().any(|agent| agent.gateway.is_some()) {
+            session.io.say("Beside each agent that has a gateway.sh, run that too.");
+        }
+    } else if plan.primary == before {
         session.io.say(format!("{} is complete: nothing to do", dir.display()));
     }
     Ok(())
@@ -198,6 +235,9 @@ fn new_plan(session: &Context<'_, '_>) -> Result<Plan, Failure> {
         agents,
         grpc: flags.bool("grpc"),
         ui: flags.bool("ui"),
+        primary: None,
+        secondaries: Vec::new(),
+        through_gateways: false,
     })
 }
 
@@ -226,7 +266,7 @@ fn check_same_agents(session: &Context<'_, '_>, stored: Plan) -> Result<Plan, Fa
 
 fn new_agent(text: &str, server: bool, number: usize) -> Result<Agent, Failure> {
     let (name, address) = plan::parse_agent(text, server, number).map_err(Failure::new)?;
-    Ok(Agent { name, address, server, added: false, token: new_secret()? })
+    Ok(Agent { name, address, server, added: false, token: new_secret()?, gateway: None })
 }
 
 fn new_secret() -> Result<SecretToken, Failure> {
@@ -252,7 +292,7 @@ fn write_ca_and_credentials(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
     let mut created = false;
     match (ca.exists(), key.exists()) {
         (true, true) => {}
-        (false, false) => {
+        (false, false) if plan.primary.is_none() => {
             let spec = AgentCa {
                 domain: &plan.domain,
                 common_name: "",
@@ -288,39 +328,6 @@ fn write_ca_and_credentials(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
     Ok(created | write_if_missing(&dir.join(ENV), &text, CERT_MODE)?)
 }
 
-fn create_agent_token(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) -> Outcome {
-    let url = plan.servers().next().map(Agent::url).unwrap_or_default();
-    let (ca, token) = (dir.join(CA).display().to_string(), dir.join(TOKEN).display().to_string());
-    let own = |name: &str| match name {
-        "http-addr" => Some(url.as_str()),
-        "ca-file" => Some(ca.as_str()),
-        "token-file" => Some(token.as_str()),
-        _ => None,
-    };
-    let (flags, env) = (&session.flags, session.env);
-    // Honour flags but not the `CONSUL_*` variables, which may point to another datacenter.
-    let (has_token, system) =
-        (flags.given("token").is_some(), |name: &str| env.get(name).filter(|_| name.starts_with("SSL_")));
-    let flag =
-        |name: &str| flags.given(name).or_else(|| own(name).filter(|_| !(has_token && name == "token-file")));
-    let settings = Settings::read(&flag, &system, |_warning| {}).map_err(|e| Failure::new(e.to_string()))?;
-    let client = blocking::Client::new(settings).map_err(|e| Failure::new(e.to_string()))?;
-    let body = json!({
-        "SecretID": agent.token.expose(),
-        "Description": format!("Agent of {}", agent.name),
-        "NodeIdentities": [{ "NodeName": agent.name, "Datacenter": plan.datacenter }],
-        "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }],
-    });
-    client.put("/v1/acl/token", blocking::Params::new(), body.to_string()).map_err(|e| Failure {
-        hint: Some(
-            "The datacenter must be running. Select a reachable agent with -http-addr=https://ADDRESS:8501."
-                .into(),
-        ),
-        ..Failure::request(format!("Failed to create the token of {}", agent.name))(e)
-    })?;
-    Ok(())
-}
-
 /// Creates the missing files in an agent's directory. Returns whether anything was written.
 fn write_agent_files(
     session: &mut Context<'_, '_>,
@@ -331,6 +338,7 @@ fn write_agent_files(
     let own = dir.join(&agent.name);
     make_dir(&own)?;
     let mut created = write_if_missing(&own.join("agent.hcl"), &plan.configuration(agent), KEY_MODE)?;
+    created |= federation::write_files(&own, plan, agent)?;
     let read = |name: &str| fs::read_to_string(dir.join(name)).map_err(failed("open", &dir.join(name)));
     let ca = read(CA)?;
     let tls_dir = own.join(TLS);

@@ -22,6 +22,36 @@ pub(super) struct Plan {
     /// Whether servers serve the web UI.
     #[serde(default)]
     pub(super) ui: bool,
+    /// Set in a secondary datacenter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) primary: Option<Primary>,
+    /// The names of the secondaries that were made from this datacenter.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) secondaries: Vec<String>,
+    /// Whether the servers of the federation reach each other through mesh gateways.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) through_gateways: bool,
+}
+
+/// What a secondary datacenter knows of its primary.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Primary {
+    pub(super) datacenter: String,
+    /// The API in which tokens are created.
+    pub(super) url: String,
+    /// The addresses of its gateways, or else of its servers.
+    pub(super) join: Vec<String>,
+    pub(super) replication_token: SecretToken,
+    /// The KV prefixes that this token may replicate.
+    pub(super) prefixes: Vec<String>,
+}
+
+/// A mesh gateway on the host of a client agent.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Gateway {
+    /// The host that other datacenters dial.
+    pub(super) wan_host: String,
+    pub(super) token: SecretToken,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -35,6 +65,8 @@ pub(super) struct Agent {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) added: bool,
     pub(super) token: SecretToken,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) gateway: Option<Gateway>,
 }
 
 /// Parses an agent argument: `ADDRESS`, `NAME` or `NAME=ADDRESS`.
@@ -118,6 +150,9 @@ impl Plan {
         if self.domain != "consul" {
             out += &format!("domain     = {}\n", text(&self.domain));
         }
+        if let Some(primary) = &self.primary {
+            out += &format!("primary_datacenter = {}\n", text(&primary.datacenter));
+        }
         if agent.server && !agent.added {
             out += &format!("bootstrap_expect = {}\n", self.servers().filter(|s| !s.added).count());
         }
@@ -144,7 +179,9 @@ impl Plan {
                 enable_token_persistence = true\n  tokens {\n";
         let token = text(agent.token.expose());
         out += &format!("    agent = {token}\n    dns   = {token}\n");
-        if agent.server {
+        if let Some(primary) = self.primary.as_ref().filter(|_| agent.server) {
+            out += &format!("    replication = {}\n", text(primary.replication_token.expose()));
+        } else if agent.server {
             out += &format!("    initial_management = {}\n", text(self.management.expose()));
             out += "    initial_nodes = {\n";
             for other in &self.agents {
@@ -183,6 +220,7 @@ mod tests {
             server: true,
             added,
             token: SecretToken::default(),
+            gateway: None,
         };
         let plan = Plan {
             datacenter: "dc1".into(),
@@ -191,6 +229,9 @@ mod tests {
             management: SecretToken::default(),
             grpc: false,
             ui: false,
+            primary: None,
+            secondaries: Vec::new(),
+            through_gateways: false,
             agents: vec![server("server-1", "10.0.0.1", false), server("server-3", "10.0.0.3", true)],
         };
         assert!(plan.configuration(&plan.agents[0]).contains("bootstrap_expect = 1\n"));
