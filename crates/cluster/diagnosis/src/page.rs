@@ -7,7 +7,7 @@ const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/how-to/tr
 
 #[test]
 fn the_troubleshooting_page_is_current() {
-    let mut page = include_str!("page.md").to_owned();
+    let mut page = include_str!("page.txt").to_owned();
     for one in Kind::ALL.iter().map(|kind| kind.described()) {
         let after =
             if one.patience_s > 0 { format!(" after {}", span(one.patience_s)) } else { String::new() };
