@@ -49,7 +49,11 @@ pub(crate) fn start(agent: &Arc<Agent>) {
 }
 
 async fn run(agent: Weak<Agent>) {
-    let (mut host, mut exported) = (host::Meter::default(), BTreeSet::new());
+    // These series exist from the start, so that an agent without findings differs from one that does not export them.
+    let mut exported = BTreeSet::from(
+        ["warning", "critical"].map(|severity| (Str::new_static(Kind::Other.into()), severity)),
+    );
+    let mut host = host::Meter::default();
     for period in (0..PERIODS).cycle() {
         sleep(PERIOD).await;
         let Some(agent) = agent.upgrade() else { return };

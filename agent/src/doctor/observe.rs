@@ -39,6 +39,7 @@ async fn probe(agent: &Agent, server: Str, (rpc, gossip): (SocketAddr, Option<So
         protocol,
         address: address.to_string().into(),
         error,
+        failing_s: 0,
     };
     let peek = async {
         let (address, pool) = (gossip?, agent.gossip.members.pool());
@@ -63,6 +64,8 @@ pub(super) async fn whole(agent: &Agent) -> Observation {
     let (probes, dns) =
         join(join_all(others.map(|(name, addresses)| probe(agent, name, addresses))), own::dns_token(agent))
             .await;
+    let mut probes = probes.concat();
+    agent.doctor.tracker.lock().update_probes(&mut probes, agent.doctor.uptime_s());
     let mut findings = findings(agent).await;
     // A proxy lacks the current configuration for a moment after each change.
     findings.retain(|one| one.kind != Kind::ProxyStale || one.age_s > 0);
@@ -83,7 +86,7 @@ pub(super) async fn whole(agent: &Agent) -> Observation {
             .filter(|member| member.status == MemberStatus::Alive)
             .count(),
         backup_age_s: agent.service.backup_age_s(),
-        probes: probes.concat(),
+        probes,
         findings,
         unknown: Vec::from_iter(
             has_older.then(|| ("agents older than 0.4.0".to_owned(), "they report nothing".to_owned())),

@@ -67,8 +67,8 @@ fn sessions_are_renewed_above_the_write_limit() -> Result<()> {
 #[test]
 fn excess_streams_are_told_when_to_return() -> Result<()> {
     is_harmless(
-        6,
-        "GET /v1/catalog/services (catalog_services), stale, pretty, Http2, 250 connections, Slow readers, from one address to the client",
+        124_594,
+        "GET /v1/catalog/services (catalog_services), stale, Blocking watches, Http2, 250 connections, Slow readers, from one address to the client",
     )
 }
 

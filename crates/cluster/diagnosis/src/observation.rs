@@ -95,6 +95,8 @@ pub struct Probe {
     pub address: Str,
     /// Why it has failed, if it has.
     pub error: Option<String>,
+    /// For how many seconds such probes have failed without a pause.
+    pub failing_s: u64,
 }
 
 /// What one agent knows.

@@ -23,6 +23,10 @@ fn names<'a>(all: impl Iterator<Item = &'a Str>) -> String {
     Vec::from_iter(BTreeSet::from_iter(all.map(Str::as_str))).join(", ")
 }
 
+fn longest(failed: &[Attempt<'_>]) -> u64 {
+    failed.iter().map(|(_, probe)| probe.failing_s).max().unwrap_or(0)
+}
+
 fn cause(failed: &[Attempt<'_>]) -> String {
     let first = failed.first().map(|(_, probe)| probe);
     first
@@ -35,11 +39,14 @@ pub(crate) fn findings(all: &[&Observation]) -> Vec<Finding> {
     let mut found = Vec::from_iter(down.iter().map(|server| {
         let failed = Vec::from_iter(attempts(all).filter(|(_, probe)| probe.server == **server));
         let observers = names(failed.iter().map(|(from, _)| &from.node));
-        Finding::new(
-            Kind::ServerDown,
-            server,
-            format!("None of its ports answers {observers}. {}", cause(&failed)),
-        )
+        Finding {
+            age_s: longest(&failed),
+            ..Finding::new(
+                Kind::ServerDown,
+                server,
+                format!("None of its ports answers {observers}. {}", cause(&failed)),
+            )
+        }
     }));
     for (protocol, kind) in
         [(Protocol::Rpc, Kind::ServerUnreachable), (Protocol::Gossip, Kind::GossipUnreachable)]
@@ -53,8 +60,6 @@ pub(crate) fn findings(all: &[&Observation]) -> Vec<Finding> {
 
 /// Blames an agent that reaches none of several servers, or a client that alone fails, and otherwise the server that is not reached.
 fn blocked(all: &[&Observation], made: &[Attempt<'_>], kind: Kind) -> Vec<Finding> {
-    // A path may have been failing for as long as both of its ends have run.
-    let uptime_s = |node: &Str| all.iter().find(|one| one.node == *node).map_or(0, |one| one.uptime_s);
     let (mut found, mut by_server) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for from in all {
         let own = || made.iter().copied().filter(|(other, _)| other.node == from.node);
@@ -72,7 +77,7 @@ fn blocked(all: &[&Observation], made: &[Attempt<'_>], kind: Kind) -> Vec<Findin
             let servers = names(failed.iter().map(|(_, probe)| &probe.server));
             let evidence = format!("Outbound: it does not reach {servers}. {}", cause(&failed));
             found.push(Finding {
-                age_s: from.uptime_s,
+                age_s: longest(&failed),
                 ..Finding::new(kind, &from.node, evidence).keyed("outbound")
             });
         } else {
@@ -84,8 +89,7 @@ fn blocked(all: &[&Observation], made: &[Attempt<'_>], kind: Kind) -> Vec<Findin
     found.extend(by_server.into_iter().map(|(server, failed)| {
         let observers = names(failed.iter().map(|(from, _)| &from.node));
         let evidence = format!("Inbound: it is not reached from {observers}. {}", cause(&failed));
-        let longest = failed.iter().map(|(from, _)| from.uptime_s).max().unwrap_or(0);
-        Finding { age_s: longest.min(uptime_s(server)), ..Finding::new(kind, server, evidence) }
+        Finding { age_s: longest(&failed), ..Finding::new(kind, server, evidence) }
     }));
     found
 }

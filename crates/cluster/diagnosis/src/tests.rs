@@ -14,6 +14,7 @@ fn world(answering: &[&str], fails: impl Fn(&str, &str, Protocol) -> bool) -> Ve
             protocol,
             address: Str::default(),
             error: fails(node, server, protocol).then(|| "timed out".to_owned()),
+            failing_s: 30,
         };
         let is_server = SERVERS.contains(node);
         let probes = probes.map(probe).collect();
@@ -65,6 +66,17 @@ fn a_blocked_port_is_blamed_on_the_right_end() {
 }
 
 #[test]
+fn a_probe_that_has_only_just_failed_raises_no_alarm() {
+    for from in ["c", "s1", ""] {
+        let mut all =
+            world(&["s1", "s2", "s3", "c"], |node, server, _| node.starts_with(from) && server == "s3");
+        all.iter_mut().flat_map(|seen| &mut seen.probes).for_each(|probe| probe.failing_s = 0);
+        let found = report(all);
+        assert_eq!((found.status, found.findings.len()), (Status::Passing, 2));
+    }
+}
+
+#[test]
 fn a_server_that_is_down_raises_an_alarm_only_when_that_lasts_or_costs_the_quorum() {
     for (age_s, leaderless_s, status) in [
         (5, None, Status::Passing),
@@ -73,6 +85,7 @@ fn a_server_that_is_down_raises_an_alarm_only_when_that_lasts_or_costs_the_quoru
         (20, Some(20), Status::Critical),
     ] {
         let mut all = world(&["s1", "s2", "c"], |_, server, _| server == "s3");
+        all.iter_mut().flat_map(|seen| &mut seen.probes).for_each(|probe| probe.failing_s = 0);
         all[0].findings.push(Finding { age_s, ..Finding::new(Kind::ServerDown, "s3", "") });
         all[0].findings.push(Finding::new(Kind::MixedVersions, "", ""));
         for seen in all.iter_mut().filter(|_| leaderless_s.is_some()).take(2) {
@@ -155,6 +168,17 @@ fn the_age_of_a_finding_starts_again_after_a_pause() {
         all.first().map(|one| one.age_s)
     };
     assert_eq!([age(5, 1), age(9, 1), age(12, 0), age(20, 1)], [Some(0), Some(4), None, Some(0)]);
+}
+
+#[test]
+fn a_probe_ages_only_while_it_is_repeated() {
+    let mut tracker = Tracker::default();
+    let ages = [10, 25, 40, 500].map(|now_s| {
+        let mut probes = world(&["c"], |_, _, _| true).remove(0).probes;
+        tracker.update_probes(&mut probes, now_s);
+        probes[0].failing_s
+    });
+    assert_eq!(ages, [0, 15, 30, 0]);
 }
 
 #[test]
