@@ -38,7 +38,8 @@ groups:
           summary: "{{ $labels.job }} loses its quorum if one more server fails."
           runbook: docs/how-to/troubleshooting.md#too-few-servers
       - alert: PraetorFrequentElections
-        expr: sum by (job) (increase(consul_raft_state_leader[15m])) > 3
+        # `increase` extrapolates, and makes a little more than 3 of 3.
+        expr: round(sum by (job) (increase(consul_raft_state_leader[15m]))) > 3
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} elected more than 3 leaders in 15 minutes."
@@ -103,14 +104,15 @@ groups:
           summary: "A TLS certificate of {{ $labels.instance }} expires in {{ $value | humanize }} days."
           runbook: docs/how-to/troubleshooting.md#certificate-expiring
       - alert: PraetorMeshRootExpiring
-        expr: min by (job) (consul_mesh_active_root_ca_expiry) / 86400 < 30
+        # A former leader keeps exporting its last value, also after a rotation.
+        expr: min by (job) (consul_mesh_active_root_ca_expiry and on (job, instance) consul_server_isLeader == 1) / 86400 < 30
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The mesh's root CA certificate expires in {{ $value | humanize }} days."
           runbook: docs/how-to/troubleshooting.md#ca-expiring
       - alert: PraetorMeshSigningCAExpiring
-        expr: min by (job) (consul_mesh_active_signing_ca_expiry) / 86400 < 7
+        expr: min by (job) (consul_mesh_active_signing_ca_expiry and on (job, instance) consul_server_isLeader == 1) / 86400 < 7
         for: 10m
         labels: { severity: critical }
         annotations:
