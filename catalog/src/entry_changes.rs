@@ -15,11 +15,16 @@ use types::{
 impl Store {
     /// Whether the stored entries already are as `changes` would leave them, at the expected indexes.
     pub fn has_entry_changes(&self, changes: &[EntryChange]) -> bool {
-        self.transition(changes).is_ok_and(|transition| transition.is_empty())
+        self.effective(changes).is_ok_and(|effective| effective.is_empty())
     }
 
-    /// Checks the expected indexes, and returns the effect of those changes that have one.
+    /// Checks the expected indexes, and returns the effect of the changes.
     pub(crate) fn transition(&self, changes: &[EntryChange]) -> Result<Transition<'_>, Str> {
+        let effective = self.effective(changes)?;
+        Ok(Transition::new(&self.entries, effective.into_iter().map(|one| (one.place(), one.entry()))))
+    }
+
+    fn effective<'a>(&self, changes: &'a [EntryChange]) -> Result<Vec<&'a EntryChange>, Str> {
         let (mut seen, mut effective) = (BTreeSet::new(), Vec::new());
         for change in changes {
             let (EntryChange::Set { cas, .. } | EntryChange::Delete { cas, .. }) = change;
@@ -37,9 +42,9 @@ impl Store {
                 (Some(old), Some(new)) => !old.has_same_content(new),
                 (old, new) => old.is_some() || new.is_some(),
             };
-            effective.extend(has_effect.then(|| ((owner, key), change.entry())));
+            effective.extend(has_effect.then_some(change));
         }
-        Ok(Transition::new(&self.entries, effective))
+        Ok(effective)
     }
 
     pub(crate) fn change_entries(

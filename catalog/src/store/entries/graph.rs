@@ -74,10 +74,6 @@ impl<'a> Transition<'a> {
         Self { before, after, keys }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.keys.is_empty()
-    }
-
     fn checker(&self) -> GraphChecker<'_> {
         let tables = self.after.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
         GraphChecker { tables, view: View::new(&self.after, &Tenancy::default()) }
