@@ -440,29 +440,52 @@ fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
 }
 
 #[test]
-fn a_new_process_whose_token_reads_no_service_does_not_take_over() -> Result<()> {
+fn a_new_process_takes_over_only_if_its_token_reads_what_the_old_one_serves() -> Result<()> {
     let mut agent = Agent::start(false)?;
     agent.hcl = r#"acl { enabled = true default_policy = "allow" tokens { initial_management = "root" } }"#;
     agent.child = None;
     agent.run()?;
-    let create = |path, body: Value| {
+    let write = |path: &str, body: Value| {
         let answer =
             || Some(call(agent.http(), "PUT", path, &body.to_string(), "root")).filter(|it| it.status == 200);
         anyhow::Ok(serde_json::from_str::<Value>(&wait_for(path, answer)?.0.body)?)
     };
-    create(
-        "/v1/acl/policy",
-        json!({ "Name": "narrow", "Rules": r#"service_prefix "web" { policy = "deny" }"# }),
-    )?;
-    let token = create("/v1/acl/token", json!({ "Policies": [{ "Name": "narrow" }] }))?;
-    let token = format!("-token={}", token["SecretID"].as_str().context("no secret")?);
+    let hiding = |kind: &str, prefix: &str| {
+        let (name, rules) = (
+            format!("{kind}-{prefix}"),
+            format!(r#"{kind}_prefix "{prefix}" {{ policy = "deny" }} service "gw" {{ policy = "write" }}"#),
+        );
+        write("/v1/acl/policy", json!({ "Name": name, "Rules": rules }))?;
+        anyhow::Ok(json!({ "Policies": [{ "Name": name }] }))
+    };
+    let token = |kind, prefix| {
+        let token = write("/v1/acl/token", hiding(kind, prefix)?)?;
+        anyhow::Ok(format!("-token={}", token["SecretID"].as_str().context("no secret")?))
+    };
     let socket = format!("-hot-restart-socket={}", agent.dir.path().join("hot").display());
-    let old = Gateway::start(&agent, &[&socket])?;
+    let api = json!({ "Name": "api", "Address": "127.0.0.1", "Port": 1, "Connect": { "Native": true } });
+    agent.put("/v1/agent/service/register", &api)?;
+    let old = Gateway::start(&agent, &[&socket, "-token=root"])?;
     let name = moves_to(&agent, &old, "one")?;
-    let new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &token])?;
-    wait_for("the refusal", || new.logged().contains("not taking over").then_some(()))
+    let refuses = |token: &str| {
+        let refusals = || old.logged().matches("routes would be lost").count();
+        let before = refusals();
+        let new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, "-register=false", token])?;
+        wait_for("the refusal", || (refusals() > before).then_some(())).with_context(|| new.logged())?;
+        ensure!(!old.logged().contains("has taken over"), "{}", old.logged());
+        ensure!(read_text(&mut tls_client(old.addr, &name)?, 3)? == "one");
+        Ok(())
+    };
+    refuses(&token("service", "web")?).context("one service of two")?;
+    refuses(&token("node", "")?).context("no node")?;
+    let mut anonymous = hiding("service", "")?;
+    anonymous["AccessorID"] = "00000000-0000-0000-0000-000000000002".into();
+    let narrow = token("service", "consul")?;
+    write("/v1/acl/token/00000000-0000-0000-0000-000000000002", anonymous)?;
+    refuses("-token=").context("anonymous")?;
+    let new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &narrow])?;
+    wait_for("the takeover", || old.logged().contains("has taken over").then_some(()))
         .with_context(|| new.logged())?;
-    ensure!(!old.logged().contains("has taken over"), "{}", old.logged());
     ensure!(read_text(&mut tls_client(old.addr, &name)?, 3)? == "one");
     Ok(())
 }

@@ -95,18 +95,22 @@ impl Agent {
         Ok(())
     }
 
-    /// Whether ACLs filter the list of services.
+    /// Whether ACLs filter the list of services or that of nodes.
     pub(crate) async fn hides_services(&self) -> Result<bool, ClientError> {
         let client = self.api.client();
         let query = [client.tenancy(), vec![("stale", String::new())]].concat();
-        let response = client.call(Method::GET, "/v1/catalog/services", &query, "", REQUEST_TIMEOUT).await?;
-        let is_filtered =
-            response.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true");
-        // Requests without a token never get that header. Every default partition has the service of its servers.
         let is_partition = query.iter().any(|(key, name)| *key == "partition" && name != "default");
-        let body = response.ok()?;
-        let has_servers = serde_json::from_slice::<Value>(&body).is_ok_and(|all| all.get("consul").is_some());
-        Ok(is_filtered || !(is_partition || has_servers))
+        for (path, servers) in [("/v1/catalog/services", "/consul"), ("/v1/catalog/nodes", "/0")] {
+            let response = client.call(Method::GET, path, &query, "", REQUEST_TIMEOUT).await?;
+            let filter = response.headers.get("x-consul-results-filtered-by-acls");
+            let is_filtered = filter.is_some_and(|value| value == "true");
+            // Requests without a token never get that header. Every default partition has the service and the nodes of its servers.
+            let all = serde_json::from_slice::<Value>(&response.ok()?).unwrap_or_default();
+            if is_filtered || !(is_partition || all.pointer(servers).is_some()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Undoes [`Self::register`]. Returns whether there was a registration to remove.

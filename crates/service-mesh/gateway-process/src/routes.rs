@@ -102,6 +102,12 @@ pub struct Routes {
 }
 
 impl Routes {
+    /// The clusters that have a healthy backend.
+    pub fn served(&self) -> BTreeSet<Str> {
+        let usable = self.by_cluster.iter().filter(|(_, route)| !route.backends.is_empty());
+        usable.map(|(name, _)| name.clone()).collect()
+    }
+
     pub fn of(plans: &[Resource]) -> Self {
         let mut out = Self::default();
         for (name, groups) in plans.iter().filter_map(endpoints) {

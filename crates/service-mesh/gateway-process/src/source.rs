@@ -8,11 +8,11 @@ use crate::{
     fallback::catalog::{AgentApi as _, CatalogWatcher},
     metrics::Metrics,
     overrides::Overrides,
-    routes::Kind,
+    routes::{Kind, Routes},
 };
 use api_client::ClientError;
 use poll::Backoff;
-use proxy_plan::Resource;
+use proxy_plan::{Resource, Str};
 use proxy_process::{Fetched, Plans, ProxyIdentity, RunError};
 use runtime::{RngSeed, Tasks};
 use std::{
@@ -111,21 +111,30 @@ impl Source {
         mut omitted: BTreeSet<String>,
     ) -> Result<(), RunError> {
         let routes = self.overrides.apply(&mut resources, &mut omitted);
-        let has_services = routes.by_cluster.values().any(|route| route.kind == Kind::LocalService);
-        if self.plans.is_replacing() && self.hides_services().await {
-            if !has_services {
-                tracing::warn!(
-                    "not taking over without routes to services: the token lacks service:read or node:read"
-                );
-                return Ok(());
-            }
-            tracing::warn!("taking over with routes to only those services that the token can read");
+        let served = routes.served();
+        if self.plans.is_replacing()
+            && let Some(loss) = self.loss(&routes, &served)
+            && self.hides_services().await
+        {
+            self.plans.withhold(format!("{loss}, and the token lacks service:read or node:read"));
+            return Ok(());
         }
+        self.plans.set_served(served);
         self.metrics.set_routes(routes);
         self.plans.replace(&resources, omitted).await
     }
 
-    /// Whether ACLs hide any service from the gateway's token. Waits until the agent has said so.
+    /// What may be lost if this process takes over.
+    fn loss(&self, routes: &Routes, served: &BTreeSet<Str>) -> Option<String> {
+        let Some(lost) = self.plans.lost(served) else {
+            let has_services = routes.by_cluster.values().any(|route| route.kind == Kind::LocalService);
+            return (!has_services).then(|| "there is no route to a service".to_owned());
+        };
+        let first = lost.first()?;
+        Some(format!("{} of the previous process's routes would be lost, such as {first}", lost.len()))
+    }
+
+    /// Whether ACLs hide any service or node from the gateway's token. Waits until the agent has said so.
     async fn hides_services(&self) -> bool {
         let mut backoff = BACKOFF;
         loop {

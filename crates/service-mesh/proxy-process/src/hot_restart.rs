@@ -1,8 +1,8 @@
 //! Hands the listening sockets of a running proxy to a new process, so that an upgrade refuses no connection.
 //!
 //! The new process connects to a Unix socket and sends its length-prefixed name. The old process sends each socket's descriptor attached to
-//! one byte, and then [`END`]. Both accept connections until the new process sends [`READY`]. If it exits before that, the old process
-//! keeps serving. The protocol must stay compatible across releases.
+//! one byte, and then [`END`], since 0.4.0 with a JSON list of the routes that it serves. Both accept connections until the new process sends
+//! [`READY`]. If it exits before that, the old process keeps serving. The protocol must stay compatible across releases.
 
 use parking_lot::Mutex;
 use platform::socket::unix::{
@@ -13,6 +13,7 @@ use proxy::{HostNetwork, Network};
 use runtime::wildcard;
 use socket2::{SockAddr, SockRef, Socket};
 use std::{
+    collections::BTreeSet,
     fs,
     io::{self, ErrorKind},
     net::SocketAddr,
@@ -24,6 +25,9 @@ use tokio::{
     net::TcpSocket,
     time::{sleep, timeout},
 };
+
+/// The names of the routes that a process serves.
+pub(crate) type Served = BTreeSet<proxy_plan::Str>;
 
 const SOCKET: u8 = b'S';
 const END: u8 = b'E';
@@ -81,6 +85,8 @@ pub(crate) struct HotRestart {
     name: String,
     listener: UnixListener,
     predecessor: Option<UnixStream>,
+    /// What the predecessor serves, if it has said so.
+    pub(crate) served_before: Option<Served>,
     /// The connection to a successor that has received the sockets.
     successor: Option<UnixStream>,
 }
@@ -89,7 +95,9 @@ impl HotRestart {
     /// Begins a hot restart: receives the listening sockets of the process at the Unix socket `path`, if there is one.
     pub(crate) async fn start(path: &Path, name: String, inherited: &Inherited) -> io::Result<Self> {
         platform::Feature::HotRestart.require()?;
-        let alone = |name| Ok(Self { name, listener: bind(path)?, predecessor: None, successor: None });
+        let alone = |name| {
+            Ok(Self { name, listener: bind(path)?, predecessor: None, served_before: None, successor: None })
+        };
         let is_gone =
             |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused);
         let mut predecessor = match UnixStream::connect(path).await {
@@ -97,10 +105,10 @@ impl HotRestart {
             connected => connected?,
         };
         let received = timeout(TIMEOUT, request(&mut predecessor, &name)).await;
-        let mut sockets = match received
+        let (mut sockets, served_before) = match received
             .map_err(|_elapsed| io::Error::other("no answer; another restart may be in progress"))?
         {
-            Ok(sockets) => sockets,
+            Ok(received) => received,
             Err(error) => {
                 // The previous process may have died meanwhile. Its sockets close one after the other.
                 sleep(PAUSE).await;
@@ -116,7 +124,7 @@ impl HotRestart {
             let address = socket.local_addr()?;
             inherited.0.lock().push((address, socket));
         }
-        Ok(Self { name, listener, predecessor: Some(predecessor), successor: None })
+        Ok(Self { name, listener, predecessor: Some(predecessor), served_before, successor: None })
     }
 
     /// Whether the listening sockets are shared with another process in a hot restart.
@@ -141,8 +149,8 @@ impl HotRestart {
     }
 
     /// Offers the listening sockets to new processes, one at a time, and returns once a hot restart has succeeded.
-    pub(crate) async fn replaced(&mut self, sockets: impl Fn() -> io::Result<Vec<Socket>>) {
-        while let Err(error) = self.hand_over(&sockets).await {
+    pub(crate) async fn replaced(&mut self, current: impl Fn() -> io::Result<(Vec<Socket>, Served)>) {
+        while let Err(error) = self.hand_over(&current).await {
             self.successor = None;
             tracing::warn!("a hot restart has failed, and this process keeps serving: {error}");
             sleep(PAUSE).await;
@@ -150,16 +158,20 @@ impl HotRestart {
         tracing::info!("a new process has taken over the listeners");
     }
 
-    async fn hand_over(&mut self, sockets: impl Fn() -> io::Result<Vec<Socket>>) -> io::Result<()> {
+    async fn hand_over(&mut self, current: impl Fn() -> io::Result<(Vec<Socket>, Served)>) -> io::Result<()> {
         let (mut successor, _) = self.listener.accept().await?;
-        timeout(TIMEOUT, self.offer(&mut successor, sockets()?)).await??;
+        timeout(TIMEOUT, self.offer(&mut successor, current()?)).await??;
         match self.successor.insert(successor).read_u8().await {
             Ok(READY) => Ok(()),
             _ => Err(io::Error::other("the new process has exited before it was ready")),
         }
     }
 
-    async fn offer(&self, successor: &mut UnixStream, sockets: Vec<Socket>) -> io::Result<()> {
+    async fn offer(
+        &self,
+        successor: &mut UnixStream,
+        (sockets, served): (Vec<Socket>, Served),
+    ) -> io::Result<()> {
         require_same_user(successor)?;
         let mut name = vec![0; successor.read_u16().await?.into()];
         successor.read_exact(&mut name).await?;
@@ -170,7 +182,7 @@ impl HotRestart {
         for socket in sockets.iter().chain([&*SockRef::from(&self.listener)]) {
             handover::send(successor, SOCKET, socket).await?;
         }
-        successor.write_u8(END).await
+        handover::send_data(successor, END, &serde_json::to_vec(&served)?).await
     }
 }
 
@@ -186,7 +198,7 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Requests the predecessor's sockets. The last socket returned is the hot restart socket itself.
-async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<Vec<Socket>> {
+async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<(Vec<Socket>, Option<Served>)> {
     require_same_user(predecessor)?;
     predecessor.write_u16(name.len().try_into().map_err(io::Error::other)?).await?;
     predecessor.write_all(name.as_bytes()).await?;
@@ -194,7 +206,10 @@ async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<Vec<Soc
     loop {
         match handover::receive(predecessor).await? {
             (SOCKET, Some(socket)) => sockets.push(socket),
-            (END, _) => return Ok(sockets),
+            (END, None) => return Ok((sockets, None)),
+            (END, Some(data)) => {
+                return Ok((sockets, Some(serde_json::from_slice(&handover::read_data(data).await?)?)));
+            }
             (OTHER_PROXY, _) => return Err(io::Error::other("it belongs to another proxy")),
             _ => return Err(io::Error::other("the transfer of the listeners is incomplete")),
         }
@@ -215,13 +230,31 @@ mod tests {
         assert!(!started.unwrap().is_shared());
     }
 
+    #[tokio::test]
+    async fn a_successor_learns_more_routes_than_a_socket_buffers() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, inherited) = (directory.path().join("hot.sock"), Inherited::default());
+        let start = || HotRestart::start(&path, "gateway".to_owned(), &inherited);
+        let served =
+            Served::from_iter((0..50_000).map(|n| format!("service-{n}.default.dc1.internal").into()));
+        let mut old = start().await.unwrap();
+        let new = async {
+            let mut new = start().await.unwrap();
+            assert!(new.take_over(async {}).await);
+            new.served_before
+        };
+        let ((), told) = tokio::join!(old.replaced(|| Ok((Vec::new(), served.clone()))), new);
+        assert!(told == Some(served) && old.served_before.is_none());
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_process_that_never_becomes_ready_gives_up_and_leaves_the_sockets_shared() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("hot.sock");
         let listener = bind(&path).unwrap();
         let predecessor = Some(UnixStream::connect(&path).await.unwrap());
-        let mut restart = HotRestart { name: String::new(), listener, predecessor, successor: None };
+        let mut restart =
+            HotRestart { name: String::new(), listener, predecessor, served_before: None, successor: None };
         assert!(!restart.take_over(std::future::pending()).await);
         assert!(restart.is_shared());
     }

@@ -2,6 +2,7 @@
 
 use crate::{
     RunError, Startup,
+    hot_restart::Served,
     store::{Encoded, Store},
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -45,6 +46,12 @@ pub(crate) struct State {
     pub(crate) started: bool,
     /// Whether the configuration is one that an earlier process saved.
     pub(crate) is_stale: bool,
+    /// The routes that a successor must serve too.
+    pub(crate) served: Served,
+    /// Those of the previous process, if it has named them.
+    pub(crate) served_before: Option<Served>,
+    /// Why the source has not applied its configuration.
+    withheld: Option<String>,
     /// Whether the configuration has changed since it was saved.
     is_unsaved: bool,
     /// Latches once all listeners have been bound. As in Envoy, a later bind failure does not make the proxy unready.
@@ -173,6 +180,23 @@ impl Plans {
         self.alone.wait().await;
     }
 
+    /// The routes of the previous process that `served` lacks. `None` if there is no such process, or it has not named its routes.
+    pub fn lost(&self, served: &BTreeSet<Str>) -> Option<Vec<Str>> {
+        Some(self.state().served_before.as_ref()?.difference(served).cloned().collect())
+    }
+
+    /// Names the routes that the next process must serve.
+    pub fn set_served(&self, served: BTreeSet<Str>) {
+        let mut state = self.state();
+        (state.served, state.served_before, state.withheld) = (served, None, None);
+    }
+
+    /// Logs why a configuration is not applied, and keeps that for the error with which the hot restart ends.
+    pub fn withhold(&self, why: String) {
+        tracing::warn!("not taking over: {why}");
+        self.state().withheld = Some(why);
+    }
+
     /// Sets the gauge `control_plane.connected_state`.
     pub fn set_connected(&self, is_connected: bool) {
         self.state().connected = is_connected;
@@ -238,7 +262,10 @@ impl Plans {
 
     /// Why [`Self::ready`] has not returned.
     pub(crate) fn obstacle(&self) -> String {
-        self.nack().unwrap_or_else(|| "it has no configuration from the agent".to_owned())
+        let withheld = self.state().withheld.clone();
+        withheld
+            .or_else(|| self.nack())
+            .unwrap_or_else(|| "it has no configuration from the agent".to_owned())
     }
 
     /// Whether the initial configuration is applied and its listeners are bound.

@@ -87,6 +87,7 @@ impl Process {
             observer: options.observer.clone(),
         });
         let plans = Plans::new(proxy, options.startup, std::mem::take(&mut options.resources)).await;
+        plans.state().served_before = restart.as_mut().and_then(|restart| restart.served_before.take());
         if !restart.as_ref().is_some_and(HotRestart::is_shared) {
             plans.alone.trigger();
         }
@@ -203,18 +204,18 @@ impl Sockets {
             self.inherited.close_unused();
             pending::<()>().await;
         };
-        let sockets = || {
+        let current = || {
             let mut sockets = plans.proxy.listening_sockets()?;
             sockets.extend(self.inherited.duplicate()?);
             for listener in &self.admin_listeners {
                 sockets.push(socket2::SockRef::from(listener).try_clone()?);
             }
-            Ok(sockets)
+            Ok((sockets, plans.state().served.clone()))
         };
         tokio::select! {
             () = close_unused => {}
             () = admin::serve(&self.admin_listeners, &self.admin, &self.tasks) => {}
-            () = restart.replaced(sockets) => {}
+            () = restart.replaced(current) => {}
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use {
         mem::MaybeUninit,
         os::fd::AsFd as _,
     },
-    tokio::io::Interest,
+    tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest},
 };
 
 /// Fails unless the peer runs as this user, because a process that receives the listeners can read the application's traffic.
@@ -66,5 +66,34 @@ pub async fn receive(stream: &UnixStream) -> io::Result<(u8, Option<Socket>)> {
             stream.async_io(Interest::READABLE, attempt).await
         }
         _ => { Err(crate::Feature::HotRestart.missing()) }
+    }
+}
+
+/// Sends one byte with a socket from which `data` can be read. A receiver that closes that socket unread causes no error.
+pub async fn send_data(stream: &UnixStream, byte: u8, data: &[u8]) -> io::Result<()> {
+    cfg_select! {
+        target_os = "linux" => {
+            let (mut writer, reader) = UnixStream::pair()?;
+            send(stream, byte, &socket2::SockRef::from(&reader)).await?;
+            drop(reader);
+            let _unread = writer.write_all(data).await;
+            Ok(())
+        }
+        _ => { Err(crate::Feature::HotRestart.missing()) }
+    }
+}
+
+/// Reads the data from the socket that [`send_data`] has attached.
+pub async fn read_data(socket: Socket) -> io::Result<Vec<u8>> {
+    cfg_select! {
+        target_os = "linux" => {
+            let mut data = Vec::new();
+            UnixStream::from_std(socket.into())?.read_to_end(&mut data).await?;
+            Ok(data)
+        }
+        _ => {
+            drop(socket);
+            Err(crate::Feature::HotRestart.missing())
+        }
     }
 }
