@@ -424,10 +424,18 @@ fn pruning_deletes_only_the_owners_entries() -> Result<()> {
     for line in ["config write -prune repository", "config write -owner git -prune repository/api.json"] {
         ensure!(mesh.run(ROOT, line, &[])?.0 == 1, "{line}");
     }
-    std::fs::create_dir(dir.join("shop"))?;
-    save("shop/cart", json!({}))?;
-    ensure!(prune(1, "would delete the entries of repository/shop")? == all);
+    // What tools leave in a repository does not stop it, and neither does a link back up.
+    for below in ["shop/eu/west", ".old", ".vscode"] {
+        std::fs::create_dir_all(dir.join(below))?;
+    }
     std::fs::write(dir.join("._api.json"), [0, 5, 22])?;
+    save(".vscode/settings", json!({ "editor.tabSize": 2 }))?;
+    std::os::unix::fs::symlink(&dir, dir.join("shop/eu/top"))?;
+    for name in ["shop/cart", "shop/eu/west/cart", ".cart", ".old/cart"] {
+        save(name, json!({ "Kind": "service-resolver", "Name": "cart" }))?;
+        ensure!(prune(1, &format!("would delete the entry of repository/{name}.json"))? == all);
+        std::fs::remove_file(dir.join(format!("{name}.json")))?;
+    }
     std::fs::write(dir.join("web.yaml"), "kind: x")?;
     let (status, text) = mesh.run(ROOT, "config plan repository", &[])?;
     ensure!(
