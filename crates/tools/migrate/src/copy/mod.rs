@@ -425,13 +425,18 @@ impl Copier<'_> {
         };
         let result = if self.options.dry_run {
             steps.iter().for_each(|step| finished(step, Ok(())));
-            Ok(())
+            Ok(None)
         } else {
             Writer { cluster: self.dest, profile: &self.to, source, dest }.apply(steps, finished).await
         };
         self.record
             .update(done.iter().map(|step| plan::recorded(step, source)).collect())
             .map_err(Error::Fatal)?;
-        result.map(|()| done)
+        if let Some(why) = result?.filter(|_| !done.is_empty()) {
+            self.report.warn(&format!(
+                "config entries were written one by one, so proxies may have seen a part of them; as a set they were refused: {why}"
+            ));
+        }
+        Ok(done)
     }
 }

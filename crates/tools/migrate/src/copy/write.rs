@@ -31,14 +31,17 @@ pub(crate) struct Writer<'a> {
 
 impl Writer<'_> {
     /// Executes `steps` and passes each outcome to `done`. After an error, the outcome of unreported steps is unknown.
+    ///
+    /// Returns why config entries were written one by one, if the destination has refused them as a set.
     pub(crate) async fn apply(
         &self,
         steps: &[Step],
         mut done: impl FnMut(&Step, Outcome),
-    ) -> Result<(), Error> {
-        if self.entries_together(steps).await? {
+    ) -> Result<Option<String>, Error> {
+        let together = self.entries_together(steps).await?;
+        if together == Some(Ok(())) {
             steps.iter().for_each(|step| done(step, Ok(())));
-            return Ok(());
+            return Ok(None);
         }
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for step in steps {
@@ -54,14 +57,15 @@ impl Writer<'_> {
             bytes += op.len() + 1;
             batch.push((step, op));
         }
-        self.transactions(batch, &mut done).await
+        self.transactions(batch, &mut done).await?;
+        Ok(together.and_then(Result::err))
     }
 
     /// Tries to change several config entries in one write, so that no proxy sees a part of them. After a refusal, writing them one by one
     /// tells which are at fault.
-    async fn entries_together(&self, steps: &[Step]) -> Result<bool, Error> {
+    async fn entries_together(&self, steps: &[Step]) -> Result<Option<Outcome>, Error> {
         if !self.profile.praetor || steps.len() < 2 || steps.iter().any(|step| step.id.kind != Kind::Config) {
-            return Ok(false);
+            return Ok(None);
         }
         let (mut entries, mut deletions) = (Vec::new(), Vec::new());
         for Step { action, id } in steps {
@@ -84,7 +88,7 @@ impl Writer<'_> {
         }
         let (params, body) =
             (vec![("cas", String::new())], json!({ "Entries": entries, "Delete": deletions }));
-        Ok(self.request(Method::PUT, "/v1/config-txn".into(), &params, &body).await?.is_ok())
+        Ok(Some(self.request(Method::PUT, "/v1/config-txn".into(), &params, &body).await?))
     }
 
     async fn send(
