@@ -39,11 +39,13 @@ pub(super) static COMMAND: Command = Command {
             praetor secure -server 10.0.0.1 -server 10.0.0.2 -server 10.0.0.3 \\\n      \
             -client web-1 DIRECTORY\n    \
             cd server-1 && praetor agent -config-dir=.\n\n\
-            Existing files are never changed; another run creates only the missing ones.\n\
+            Another run creates the missing files, and leaves the others unchanged.\n\
             Run `. DIRECTORY/env` to use the management token in later commands. Do not\n\
             store DIRECTORY on the agents' hosts.\n\n\
             With -primary, the datacenter joins the federation of a running one: through\n\
-            mesh gateways if that has any, and otherwise directly.",
+            mesh gateways if that had any when its first secondary was made, and otherwise\n\
+            directly. A gateway or server that is added to the primary later is written\n\
+            into the secondaries' federation.hcl.",
     flags: &[
         Flag::new(
             "add-client",
@@ -68,7 +70,7 @@ pub(super) static COMMAND: Command = Command {
         Flag::new(
             "primary",
             Kind::Text,
-            "Directory of the running primary datacenter, of which the new one becomes a secondary.",
+            "Directory of the running primary datacenter, of which the new one becomes a secondary. An existing secondary gets its current addresses.",
         ),
         Flag::new("replicate", Kind::List, "KV prefix that a secondary may replicate. May be repeated."),
         Flag::new("server", Kind::List, "Server, as ADDRESS or NAME=ADDRESS. May be repeated."),
@@ -83,56 +85,30 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let Some(dir) = session.flags.args.first().map(PathBuf::from) else {
         return Err(Failure::with_help("Missing DIRECTORY argument"));
     };
-    let of = |flag, server| session.flags.list(flag).iter().map(move |text| (text.clone(), server));
-    let added: Vec<(String, bool)> = of("add-server", true).chain(of("add-client", false)).collect();
-    let (primary, gateways) =
-        (session.flags.given("primary").map(PathBuf::from), session.flags.list("add-gateway").to_vec());
-    let stored = load_plan(&dir)?;
-    let is_secondary = stored.as_ref().map_or(primary.is_some(), |plan| plan.primary.is_some());
-    if !is_secondary && (primary.is_some() || !session.flags.list("replicate").is_empty()) {
-        return Err(Failure::new(
-            "-primary and -replicate are for a secondary datacenter, which needs -primary and a new directory",
-        ));
+    let primary = session.flags.given("primary").map(PathBuf::from);
+    let mut plan = find_plan(session, &dir, primary.is_some())?;
+    // A new secondary gets its gateways with its first agents.
+    let is_joining = primary.is_some() && plan.primary.as_ref().is_none_or(|own| own.unfinished);
+    if is_joining {
+        add_gateways(session, &mut plan)?;
     }
-    let given = !session.flags.list("server").is_empty() || !session.flags.list("client").is_empty();
-    let mut plan = match stored {
-        Some(plan) if given => check_same_agents(session, plan)?,
-        Some(plan) => plan,
-        None if !added.is_empty() || (primary.is_none() && !gateways.is_empty()) => {
-            return Err(Failure::new(format!(
-                "There is no {PLAN} in {}: -add-client, -add-gateway and -add-server need a datacenter that this command generated",
-                dir.display()
-            )));
-        }
-        None => {
-            let mut plan = new_plan(session)?;
-            if let Some(source) = &primary {
-                federation::make_secondary(session, source, &dir, &mut plan)?;
-            }
-            make_dir(&dir)?;
-            save_plan(&dir, &plan)?;
-            plan
-        }
-    };
+    let added = additions(session, &plan)?;
+    let mut changed = false;
+    match &primary {
+        Some(source) if is_joining => federation::make_secondary(session, source, &dir, &mut plan)?,
+        Some(source) => changed = federation::follow_primary(session, source, &dir, &mut plan)?,
+        None => {}
+    }
     change_options(session, &dir, &mut plan)?;
-    let mut extended = plan.clone();
-    for (text, server) in added {
-        if let Some((name, address)) = extended.addition(&text, server).map_err(Failure::new)? {
-            extended.agents.push(Agent {
-                name,
-                address,
-                server,
-                added: server,
-                token: new_secret()?,
-                gateway: None,
-            });
-        }
-    }
-    gateways.iter().try_for_each(|text| federation::add_gateway(&mut extended, text))?;
     let mut created = write_ca_and_credentials(&dir, &plan)?;
-    let before = plan.primary.clone();
-    federation::replicate(session, &dir, &mut plan)?;
-    for agent in extended.agents.split_off(plan.agents.len()) {
+    changed |= federation::replicate(session, &dir, &mut plan)?;
+    let is_direct = !plan.through_gateways && (plan.primary.is_some() || !plan.secondaries.is_empty());
+    if is_direct && !session.flags.list("add-gateway").is_empty() {
+        session.io.warn(
+            "Warning: the servers of this federation reach each other directly, and keep doing so. Its gateways carry only the traffic of services.",
+        );
+    }
+    for agent in added {
         // Create the agent's ACL token before saving the agent, so that a failure leaves no configuration with an invalid token.
         tokens::create_for(&tokens::connect(session, &dir, &plan)?, &plan, &agent)?;
         plan.agents.push(agent);
@@ -141,6 +117,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     for agent in &plan.agents {
         created |= write_agent_files(session, &dir, &plan, agent)?;
     }
+    changed |= federation::update_secondaries(session, &dir, &mut plan);
     if created {
         session.io.say(format!(
             "\nCopy each agent's directory to its machine, and start it there:\n    praetor agent -config-dir=.\n\
@@ -150,10 +127,86 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         if plan.agents.iter().any(|agent| agent.gateway.is_some()) {
             session.io.say("Beside each agent that has a gateway.sh, run that too.");
         }
-    } else if plan.primary == before {
+    } else if !changed {
         session.io.say(format!("{} is complete: nothing to do", dir.display()));
     }
     Ok(())
+}
+
+/// Returns the plan in `dir` if the flags agree with it, or else a new one. That of a new secondary is not saved yet.
+fn find_plan(session: &mut Context<'_, '_>, dir: &Path, has_primary: bool) -> Result<Plan, Failure> {
+    let has = |flag: &str| !session.flags.list(flag).is_empty();
+    let stored = load_plan(dir)?;
+    let is_secondary = stored.as_ref().map_or(has_primary, |plan| plan.primary.is_some());
+    if !is_secondary && (has_primary || has("replicate")) {
+        return Err(Failure::new(
+            "-primary and -replicate are for a secondary datacenter, which needs -primary and a new directory",
+        ));
+    }
+    let Some(mut plan) = stored else {
+        if has("add-server") || has("add-client") || (!has_primary && has("add-gateway")) {
+            return Err(Failure::new(format!(
+                "There is no {PLAN} in {}: -add-client, -add-gateway and -add-server need a datacenter that this command generated",
+                dir.display()
+            )));
+        }
+        let plan = new_plan(session)?;
+        if !has_primary {
+            make_dir(dir)?;
+            save_plan(dir, &plan)?;
+        }
+        return Ok(plan);
+    };
+    if let Some(own) = plan.primary.as_ref().filter(|own| own.unfinished && !has_primary) {
+        return Err(Failure::new(format!(
+            "{} has not joined its primary yet. Run this command with -primary and the directory of {}",
+            dir.display(),
+            own.datacenter
+        )));
+    }
+    if has("server") || has("client") {
+        plan = check_same_agents(session, plan)?;
+    }
+    check_same_names(session, dir, &plan)?;
+    Ok(plan)
+}
+
+/// Reports a `-dc` or `-domain` that the stored plan does not have.
+fn check_same_names(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan) -> Outcome {
+    for (flag, stored) in [("dc", &plan.datacenter), ("domain", &plan.domain)] {
+        let given = session.flags.given(flag);
+        if given.is_some_and(|given| !given.trim_matches('.').eq_ignore_ascii_case(stored)) {
+            let problem = format!(
+                "{} was generated with -{flag} {stored}, which cannot change. Use a new directory",
+                dir.display()
+            );
+            // For a primary, released versions exit with 0.
+            if plan.primary.is_some() {
+                return Err(Failure::new(problem));
+            }
+            session.io.warn(format!("Warning: {problem}."));
+        }
+    }
+    Ok(())
+}
+
+fn add_gateways(session: &Context<'_, '_>, plan: &mut Plan) -> Outcome {
+    session.flags.list("add-gateway").iter().try_for_each(|text| federation::add_gateway(plan, text))
+}
+
+/// Returns the agents of the `-add-` flags that the plan lacks.
+fn additions(session: &Context<'_, '_>, plan: &Plan) -> Result<Vec<Agent>, Failure> {
+    let mut extended = plan.clone();
+    for (flag, server) in [("add-server", true), ("add-client", false)] {
+        for text in session.flags.list(flag) {
+            if let Some((name, address)) = extended.addition(text, server).map_err(Failure::new)? {
+                let token = new_secret()?;
+                extended.agents.push(Agent { name, address, server, added: server, token, gateway: None });
+            }
+        }
+    }
+    add_gateways(session, &mut extended)?;
+    Ok(extended.agents.split_off(plan.agents.len()))
 }
 
 /// Applies the `-grpc` and `-ui` flags to the plan that an earlier run saved in `dir`.
@@ -189,13 +242,23 @@ fn load_plan(dir: &Path) -> Result<Option<Plan>, Failure> {
         .map_err(|e| Failure::new(format!("{} is damaged (line {})", path.display(), e.line())))
 }
 
-/// Saves the plan atomically.
 fn save_plan(dir: &Path, plan: &Plan) -> Outcome {
-    let (path, new) = (dir.join(PLAN), dir.join(format!("{PLAN}.new")));
     let text = serde_json::to_string_pretty(plan).map_err(|e| Failure::new(e.to_string()))?;
+    replace(&dir.join(PLAN), &text, KEY_MODE)
+}
+
+/// Writes a file atomically, so that a failure leaves no part of it that the next run would keep.
+fn replace(path: &Path, text: &str, mode: u32) -> Outcome {
+    let mut new = path.as_os_str().to_owned();
+    new.push(".new");
+    let new = PathBuf::from(new);
     let _ = fs::remove_file(&new);
-    tls::write(&new, &text, KEY_MODE).map_err(failed("open", &new))?;
-    platform::fs::rename(&new, &path).map_err(failed("rename to", &path))
+    tls::write(&new, text, mode).map_err(failed("open", &new))?;
+    platform::fs::rename(&new, path).map_err(failed("rename to", path))
+}
+
+fn shell_word(path: &Path) -> String {
+    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
 }
 
 fn new_plan(session: &Context<'_, '_>) -> Result<Plan, Failure> {
@@ -279,11 +342,10 @@ fn make_dir(dir: &Path) -> Outcome {
 
 /// Writes a file unless it exists. Returns whether it was written.
 fn write_if_missing(path: &Path, text: &str, mode: u32) -> Result<bool, Failure> {
-    match tls::write(path, text, mode) {
-        Ok(()) => Ok(true),
-        Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => Ok(false),
-        Err(e) => Err(failed("open", path)(e)),
+    if fs::symlink_metadata(path).is_ok() {
+        return Ok(false);
     }
+    replace(path, text, mode).map(|()| true)
 }
 
 /// Creates the CA, the management token file and the `env` script, if missing. Returns whether anything was written.
@@ -318,12 +380,11 @@ fn write_ca_and_credentials(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
     }
     created |= write_if_missing(&dir.join(TOKEN), &format!("{}\n", plan.management.expose()), KEY_MODE)?;
     let absolute = fs::canonicalize(dir).map_err(failed("open", dir))?;
-    let quoted = |path: PathBuf| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
-    let url = plan.servers().next().map(Agent::url).unwrap_or_default();
+    let url = plan.url();
     let text = format!(
         "export CONSUL_HTTP_ADDR={url}\nexport CONSUL_CACERT={}\nexport CONSUL_HTTP_TOKEN_FILE={}\n",
-        quoted(absolute.join(CA)),
-        quoted(absolute.join(TOKEN))
+        shell_word(&absolute.join(CA)),
+        shell_word(&absolute.join(TOKEN))
     );
     Ok(created | write_if_missing(&dir.join(ENV), &text, CERT_MODE)?)
 }

@@ -25,9 +25,9 @@ pub(super) struct Plan {
     /// Set in a secondary datacenter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) primary: Option<Primary>,
-    /// The names of the secondaries that were made from this datacenter.
+    /// The secondaries that were made from this datacenter.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) secondaries: Vec<String>,
+    pub(super) secondaries: Vec<Secondary>,
     /// Whether the servers of the federation reach each other through mesh gateways.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) through_gateways: bool,
@@ -37,6 +37,11 @@ pub(super) struct Plan {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Primary {
     pub(super) datacenter: String,
+    /// Identifies this secondary in the primary's plan, where another of the same name may have been entered.
+    pub(super) id: String,
+    /// Set until the tokens exist and the primary's directory is up to date.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) unfinished: bool,
     /// The API in which tokens are created.
     pub(super) url: String,
     /// The addresses of its gateways, or else of its servers.
@@ -44,6 +49,18 @@ pub(super) struct Primary {
     pub(super) replication_token: SecretToken,
     /// The KV prefixes that this token may replicate.
     pub(super) prefixes: Vec<String>,
+}
+
+/// What a primary datacenter knows of a secondary.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Secondary {
+    pub(super) datacenter: String,
+    /// The same as [`Primary::id`] in its own plan.
+    pub(super) id: String,
+    /// Where its directory was last seen, relative to the primary's, so that the two can be moved or copied together.
+    pub(super) directory: String,
+    /// The [`Primary::join`] that it was last given.
+    pub(super) join: Vec<String>,
 }
 
 /// A mesh gateway on the host of a client agent.
@@ -82,6 +99,9 @@ pub(super) fn parse_agent(text: &str, server: bool, number: usize) -> Result<(St
     if name.is_empty() || name.len() > 63 || !name.chars().all(letter) || name.starts_with('-') {
         return Err(format!("{name:?} is not a valid node name: use 1 to 63 letters, digits and dashes"));
     }
+    if name == "env" {
+        return Err("An agent cannot be named env: its directory would replace the file env".to_owned());
+    }
     let in_host = |c: char| c.is_ascii_alphanumeric() || "-.".contains(c);
     let is_host = !address.is_empty() && address.chars().all(in_host) && !address.starts_with('-');
     let missing = address.is_empty() && !server && !text.ends_with('=');
@@ -111,6 +131,11 @@ impl Agent {
 impl Plan {
     pub(super) fn servers(&self) -> impl Iterator<Item = &Agent> {
         self.agents.iter().filter(|a| a.server)
+    }
+
+    /// The API of the first server.
+    pub(super) fn url(&self) -> String {
+        self.servers().next().map(Agent::url).unwrap_or_default()
     }
 
     /// Parses the name and address of an agent to add. Returns `None` if the agent already exists.

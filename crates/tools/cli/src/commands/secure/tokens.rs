@@ -15,8 +15,7 @@ use types::SecretToken;
 
 /// Connects with the credentials in `dir`.
 pub(super) fn connect(session: &Context<'_, '_>, dir: &Path, plan: &Plan) -> Result<Client, Failure> {
-    let own_url = || plan.servers().next().map(Agent::url).unwrap_or_default();
-    let url = plan.primary.as_ref().map_or_else(own_url, |primary| primary.url.clone());
+    let url = plan.primary.as_ref().map_or_else(|| plan.url(), |primary| primary.url.clone());
     let (ca, token) = (dir.join(CA).display().to_string(), dir.join(TOKEN).display().to_string());
     let own = |name: &str| match name {
         "http-addr" => Some(url.as_str()),
@@ -34,19 +33,33 @@ pub(super) fn connect(session: &Context<'_, '_>, dir: &Path, plan: &Plan) -> Res
     Client::new(settings).map_err(|e| Failure::new(e.to_string()))
 }
 
-fn failed(what: &str) -> impl FnOnce(ClientError) -> Failure {
+fn failed(action: &str) -> impl FnOnce(ClientError) -> Failure {
     let hint =
         "The datacenter must be running. Select a reachable agent with -http-addr=https://ADDRESS:8501.";
-    let failure = Failure::request(format!("Failed to create the {what}"));
+    let failure = Failure::request(format!("Failed to {action}"));
     move |error| Failure { hint: Some(hint.into()), ..failure(error) }
 }
 
+/// Fails unless the primary datacenter answers and accepts the token.
+pub(super) fn probe(client: &Client, datacenter: &str) -> Outcome {
+    client
+        .get("/v1/acl/policy/name/global-management", Params::new())
+        .map(drop)
+        .map_err(failed(&format!("read the ACLs of {datacenter}")))
+}
+
+/// Creates a token, unless a run that failed later has created it.
 fn create(client: &Client, secret: &SecretToken, holder: &str, mut body: Value) -> Outcome {
     body["SecretID"] = secret.expose().into();
-    client
-        .put("/v1/acl/token", Params::new(), body.to_string())
-        .map(drop)
-        .map_err(failed(&format!("token of {holder}")))
+    let exists = || {
+        let tokens = client.get("/v1/acl/tokens", Params::new()).and_then(|all| all.json::<Vec<Value>>());
+        tokens.is_ok_and(|all| all.iter().any(|token| token["SecretID"] == secret.expose()))
+    };
+    match client.put("/v1/acl/token", Params::new(), body.to_string()) {
+        Ok(_) => Ok(()),
+        Err(ClientError::Status { .. }) if exists() => Ok(()),
+        Err(error) => Err(failed(&format!("create the token of {holder}"))(error)),
+    }
 }
 
 /// Creates a policy, or replaces its rules.
@@ -59,7 +72,7 @@ fn set_policy(client: &Client, name: &str, rules: &str) -> Outcome {
             .map_or_else(|| "/v1/acl/policy".to_owned(), |id| format!("/v1/acl/policy/{id}"));
         client.put(&path, Params::new(), json!({ "Name": name, "Rules": rules }).to_string())
     };
-    write().map(drop).map_err(failed(&format!("policy {name}")))
+    write().map(drop).map_err(failed(&format!("create the policy {name}")))
 }
 
 /// Creates the token of an agent, and that of its gateway.
