@@ -13,7 +13,7 @@ use entries::{
 use serde_json::Value;
 use std::{collections::BTreeMap, sync::Arc};
 use syntax::{
-    Data, Format, Node,
+    Data, Format, Member, Node,
     hcl::{self, OnceError, Repeated},
 };
 use types::{Tenancy, entry::ConfigEntry};
@@ -170,16 +170,57 @@ pub(super) fn one_line(message: &str) -> String {
     Vec::from_iter(message.split_whitespace()).join(" ").trim_start_matches("1 error occurred: * ").to_owned()
 }
 
-/// The line on which a file sets a second `Kind` or `Name`. The decoder would merge both entries into one.
+/// The line on which a second entry begins, which the decoder would blend with the first.
+///
+/// A file may repeat the `Kind` and `Name` of one entry, as when it is joined from parts, if no part replaces a value of another.
 fn second_entry(text: &str) -> Option<u32> {
-    let members = syntax::json::members(text).or_else(|| hcl::members(text).ok())?;
-    let all = |key: &str| {
-        Vec::from_iter(members.iter().filter(|one| one.key.eq_ignore_ascii_case(key)).map(|one| &one.value))
+    let json = syntax::json::members(text);
+    let joins_blocks = json.is_none();
+    let members = json.or_else(|| hcl::members(text).ok())?;
+    let mut by_key = BTreeMap::<_, Vec<_>>::new();
+    for member in &members {
+        by_key.entry(member.key.to_ascii_lowercase()).or_default().push(member);
+    }
+    let identity =
+        ["kind", "name", "namespace", "partition"].map(|key| by_key.remove(key).unwrap_or_default());
+    let [kinds, names, owners @ ..] = &identity;
+    let line = identity.iter().filter_map(|all| Some(all.get(1)?.line)).min()?;
+
+    let names_another = |a: &Member, b: &Member| match (&a.value.data, &b.value.data) {
+        (Data::Text(a), Data::Text(b)) => !a.is_empty() && !a.eq_ignore_ascii_case(b),
+        _ => !is_same(&a.value, &b.value),
     };
-    let repeats = [all("Kind"), all("Name")];
-    let differs = |values: &Vec<&Node>| values.windows(2).any(|pair| pair[0].data != pair[1].data);
-    let is_second = repeats.iter().all(|values| values.len() > 1) || repeats.iter().any(differs);
-    repeats.iter().filter_map(|values| Some(values.get(1)?.line)).min().filter(|_| is_second)
+    let replaces = |a: &Member, b: &Member| {
+        let is_joined = joins_blocks && a.key == b.key && are_blocks(&a.value) && are_blocks(&b.value);
+        !is_joined && !is_same(&a.value, &b.value)
+    };
+    let has_other_name =
+        identity.iter().any(|all| all.windows(2).any(|pair| names_another(pair[0], pair[1])));
+    let parts = kinds.len().min(names.len());
+    // A part without a namespace or partition is for the one of the flags or the token.
+    let has_other_owner = owners.iter().any(|all| {
+        let given = all.iter().filter(|one| !matches!(&one.value.data, Data::Text(name) if name.is_empty()));
+        (1..parts).contains(&given.count())
+    });
+    let loses_value =
+        parts > 1 && by_key.values().any(|all| all.windows(2).any(|pair| replaces(pair[0], pair[1])));
+    (has_other_name || has_other_owner || loses_value).then_some(line)
+}
+
+fn are_blocks(value: &Node) -> bool {
+    let Data::List(items) = &value.data else { return false };
+    !items.is_empty() && items.iter().all(|item| matches!(item.data, Data::Object(_)))
+}
+
+/// Whether two values differ only in their lines.
+fn is_same(a: &Node, b: &Node) -> bool {
+    match (&a.data, &b.data) {
+        (Data::List(a), Data::List(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b)),
+        (Data::Object(a), Data::Object(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.key == b.key && is_same(&a.value, &b.value))
+        }
+        (a, b) => a == b,
+    }
 }
 
 /// Whether `Kind` is written as a list. The decoder would not notice, because it unwraps single-element lists.
@@ -252,13 +293,44 @@ mod tests {
         for text in [
             entry("defaults", "a") + &entry("defaults", "b"),
             entry("defaults", "a") + &entry("resolver", "a"),
-            entry("defaults", "a") + &entry("defaults", "a").to_lowercase(),
+            entry("defaults", "a") + &entry("defaults", "b").to_lowercase(),
+            entry("defaults", "a") + &entry("defaults", "a") + "Namespace = \"team\"",
+            entry("defaults", "a").replace("\"a\"", "\"a\" Namespace = \"x\"") + "Namespace = \"y\"",
+            entry("defaults", "a").replace("\"a\"", "\"a\" Protocol = \"tcp\"")
+                + &entry("defaults", "a")
+                + "Protocol = \"http\"",
+            json.replace('}', ", \"Meta\": {\"a\": \"1\"},\n\n")
+                + &json.replace('{', "\"Meta\": {\"b\": \"2\"}, "),
             entry("defaults", "a") + "Name = \"b\"",
             format!("{json}\n\n{json}"),
             json.replace('}', ",\n\n\"Name\": \"b\"}"),
         ] {
             let refusal = File::parse("a", &text, &Tenancy::default()).err();
             assert_eq!(refusal.map(|refusal| refusal.mistakes[0].line), Some(3), "{text}");
+        }
+    }
+
+    /// 0.3.0 stored each of these as the entry on its right.
+    #[test]
+    fn repetitions_within_one_entry_are_accepted() {
+        let head = "Kind = \"service-intentions\"\nName = \"a\"\n";
+        let source = |name: &str| format!("Sources {{ Name = \"{name}\" Action = \"allow\" }}\n");
+        let (x, y, team) = (source("x"), source("y"), "Namespace = \"team\"\n");
+        let both = r#"Sources = [{ Name = "x", Action = "allow" }, { Name = "y", Action = "allow" }]"#;
+        let defaults = "Kind = \"service-defaults\"\nName = \"a\"\nProtocol = \"http\"\n";
+        let json = r#""Kind": "service-defaults", "Name": "a", "Meta": {"b": "c"}"#;
+        for (text, plain) in [
+            (format!("{head}{x}{y}"), format!("{head}{both}")),
+            (format!("{head}{x}{head}{y}"), format!("{head}{both}")),
+            (format!("{head}{team}{x}{head}{team}{y}"), format!("{head}{team}{both}")),
+            (format!("{head}{}{x}", head.to_lowercase()), format!("{head}{x}")),
+            (format!("Name = \"\"\n{head}{x}"), format!("{head}{x}")),
+            (format!("Name = \"A\"\n{head}{x}"), format!("{head}{x}")),
+            (defaults.repeat(2), defaults.to_owned()),
+            (format!("{{{json},\n{json}}}"), format!("{{{json}}}")),
+        ] {
+            let entry = |text| File::parse("a", text, &Tenancy::default()).ok().map(|file| file.entry);
+            assert!(entry(&text).is_some() && entry(&text) == entry(&plain), "{text}");
         }
     }
 
