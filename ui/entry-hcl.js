@@ -9,8 +9,8 @@ const DEPTH_MAX = 100;
 /** @type {Record<string, string>} */
 const ESCAPES = { a: '\x07', b: '\b', f: '\f', n: '\n', r: '\r', t: '\t', v: '\v', '\\': '\\', '"': '"', "'": "'" };
 
-/** Repeated blocks are a list, and the servers take a single value for a list of one. @param {unknown[]} items */
-const unwrapped = (items) => (items.length === 1 ? items[0] : items);
+/** Repeated blocks are a list, and the servers take a single value for a list of one. @param {unknown} value @returns {unknown} */
+const unwrapped = (value) => (!Array.isArray(value) ? value : value.length === 1 ? unwrapped(value[0]) : value.map(unwrapped));
 
 /** @param {unknown[]} items */
 const areBlocks = (items) => items.length > 0 && items.every((one) => typeof one === 'object' && !Array.isArray(one) && !(/** @type {any} */ (JSON).isRawJSON?.(one)));
@@ -103,7 +103,7 @@ class Reader {
     if (!this.take('[')) return [this.peek().text === '{' ? this.block('', depth) : this.scalar()];
     const items = [];
     while (!this.take(']')) {
-      items.push(unwrapped(this.values(depth + 1)));
+      items.push(this.peek().text === '[' ? this.values(depth + 1) : this.values(depth + 1)[0]);
       if (!this.take(',') && this.peek().text !== ']') throw this.unexpected('a comma or ]');
     }
     return items;
@@ -116,6 +116,7 @@ class Reader {
       // The tokenizer splits a number at its signs.
       const digits = /^-?[\w.]*(?:(?<=e)[+-]\w+)?/i.exec(this.source.slice(from))?.[0] ?? '';
       if (!/^-?(0|[1-9]\d*)(\.\d+)?(e[+-]?\d+)?$/i.test(digits)) throw this.error(token, `${digits} is not a decimal number. A text or a duration needs double quotes`);
+      if (!Number.isFinite(Number(digits))) throw this.error(token, `${digits} is too large`);
       while (this.peek().kind !== 'end' && this.peek().from < from + digits.length) this.at++;
       return this.toNumber(digits);
     }
@@ -125,14 +126,29 @@ class Reader {
     return kind === 'bool' ? text === 'true' : text.startsWith('"') ? this.quoted(token) : heredoc(text);
   }
 
-  /** `${…}` is kept as it is written. @param {Token} token */
+  /** `${…}` is kept as it is written, up to its matching brace. @param {Token} token */
   quoted(token) {
-    return token.text.slice(1, -1).replace(/\$\{[^}]*\}|\\(x[\da-fA-F]{2}|u[\da-fA-F]{4}|U00(?:0[\da-fA-F]|10)[\da-fA-F]{4}|[0-7]{3}|.)/g, (whole, /** @type {string | undefined} */ escape) => {
-      if (!escape) return whole;
-      if (escape.length > 1) return String.fromCodePoint(/^\d/.test(escape) ? parseInt(escape, 8) : parseInt(escape.slice(1), 16));
-      if (escape in ESCAPES) return ESCAPES[escape];
-      throw this.error(token, `Unknown escape ${whole}. Write a backslash as \\\\`);
-    });
+    const written = token.text.slice(1, -1);
+    const escape = /\\(?:x[\da-fA-F]{2}|u(?![dD][89a-fA-F])[\da-fA-F]{4}|U00(?!00[dD][89a-fA-F])(?:0[\da-fA-F]|10)[\da-fA-F]{4}|[0-7]{3}|.)/y;
+    let [text, braces] = ['', 0];
+    for (let at = 0; at < written.length;) {
+      escape.lastIndex = at;
+      const part = (!braces && (escape.exec(written)?.[0] ?? (written.startsWith('${', at) && '${'))) || written[at];
+      if (!braces && (part === '"' || part === '\n')) throw this.error(token, 'Unbalanced braces after ${');
+      text += !braces && part.startsWith('\\') ? this.unescaped(part.slice(1), token) : part;
+      if (part === (braces ? '{' : '${')) braces++;
+      else if (braces && part === '}') braces--;
+      at += part.length;
+    }
+    if (braces) throw this.error(token, 'Unclosed ${');
+    return text;
+  }
+
+  /** @param {string} escape what follows the backslash @param {Token} token */
+  unescaped(escape, token) {
+    if (escape.length > 1) return String.fromCodePoint(/^\d/.test(escape) ? parseInt(escape, 8) : parseInt(escape.slice(1), 16));
+    if (escape in ESCAPES) return ESCAPES[escape];
+    throw this.error(token, `Unknown escape \\${escape}. Write a backslash as \\\\`);
   }
 }
 
