@@ -445,6 +445,21 @@ fn a_dangling_link_is_named_with_its_target() -> Result<()> {
 }
 
 #[test]
+fn control_characters_reach_no_terminal() -> Result<()> {
+    let place = Place::new()?;
+    let mut command = clean_command(Path::new("script"));
+    command.args(["-qfc", r#"exec "$PRAETOR" demo"#, "/dev/null"]).current_dir(&place.root);
+    command.env("SHELL", "/bin/sh").env("PRAETOR", binary()?).env("PRAETOR_DEMO_DIR", "x\u{202e}y");
+    let mut terminal = place.start(&mut command)?;
+    place.await_output(&mut terminal, "Starting three datacenters", "\n")?;
+    terminal.signal(Signal::TERM)?;
+    wait_for("the demo's exit", || terminal.ended().filter(|_| place.processes().is_empty()))?;
+    let screen = place.output();
+    ensure!(screen.contains(r"x\u{202e}y") && !screen.contains('\u{202e}'), "{screen:?}");
+    Ok(())
+}
+
+#[test]
 fn a_small_disk_is_refused_before_anything_starts() -> Result<()> {
     let place = Place::new()?;
     fs::create_dir(place.file(""))?;

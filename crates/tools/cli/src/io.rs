@@ -148,6 +148,11 @@ impl Io<'_> {
         self.put_for_reader(bytes, escaped_lines);
     }
 
+    /// As [`Self::show`], for a command that fails if its output is lost.
+    pub(crate) fn try_show(&mut self, text: &str) -> io::Result<()> {
+        self.write_for_reader(text.as_bytes(), escaped_lines)
+    }
+
     /// As [`Self::show`], for a name, whose line breaks would look like further names.
     pub(crate) fn show_name(&mut self, name: &str) {
         self.put_for_reader(name.as_bytes(), printable);
@@ -171,8 +176,13 @@ impl Io<'_> {
     }
 
     fn put_for_reader(&mut self, bytes: &[u8], escape: fn(&str) -> String) {
+        let _ = self.write_for_reader(bytes, escape);
+    }
+
+    fn write_for_reader(&mut self, bytes: &[u8], escape: fn(&str) -> String) -> io::Result<()> {
         let safe = escape(&String::from_utf8_lossy(bytes));
-        self.put(if safe.as_bytes() != bytes && self.is_terminal() { safe.as_bytes() } else { bytes });
+        let shown = if safe.as_bytes() != bytes && self.is_terminal() { safe.as_bytes() } else { bytes };
+        self.0.write_stdout(shown)
     }
 
     /// Prints bytes as they are, also to a terminal.

@@ -77,6 +77,17 @@ impl Context<'_, '_> {
         blocking::Client::new(settings).map_err(wrap)
     }
 
+    /// Connects as [`Self::client`] does, but with the token `secret`.
+    pub(crate) fn client_as(&self, secret: &str) -> Result<blocking::Client, SetupError> {
+        let flag = |name: &str| match name {
+            "token" => Some(secret),
+            "token-file" => None,
+            name => self.flags.given(name),
+        };
+        // The command's own client has printed the warnings.
+        blocking::Client::new(Settings::read(&flag, &|name| self.env.get(name), drop)?)
+    }
+
     /// Runs `work` with a connection for many requests, inside a runtime of its own.
     pub(crate) fn with_link<T>(
         &mut self,

@@ -35,7 +35,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let failed = |error: ::demo::Error| Failure::new(error.to_string());
     let action = match session.flags.args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => {
-            let mut print = |text: &str| session.io.0.write_stdout(text.as_bytes());
+            let mut print = |text: &str| session.io.try_show(text);
             return ::demo::run(&directory, &mut print).map_err(failed);
         }
         // The demo starts its application in this way.

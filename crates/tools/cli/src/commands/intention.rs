@@ -231,6 +231,18 @@ fn from_arguments(session: &Context<'_, '_>) -> Result<Vec<Value>, Failure> {
     Ok(vec![one])
 }
 
+/// Whether replacing `old` with `new` changes nothing. A field that is not compared here counts as a change.
+fn has_same_settings(old: &Value, new: &Value) -> bool {
+    const SETTINGS: [&str; 5] = ["Action", "Description", "Meta", "Permissions", "JWT"];
+    let is_compared = |key: &String| {
+        SETTINGS.contains(&key.as_str()) || key.starts_with("Source") || key.starts_with("Destination")
+    };
+    let is_unset =
+        |value: &Value| value.is_null() || value == "" || value.as_object().is_some_and(|map| map.is_empty());
+    new.as_object().is_some_and(|fields| fields.keys().all(is_compared))
+        && SETTINGS.iter().all(|key| old[key] == new[key] || (is_unset(&old[key]) && is_unset(&new[key])))
+}
+
 fn create(session: &mut Context<'_, '_>) -> Outcome {
     let (all, replace) = (from_arguments(session)?, session.flags.bool("replace"));
     let client = session.client()?;
@@ -254,7 +266,14 @@ fn create(session: &mut Context<'_, '_>) -> Outcome {
                 ),
             }
             .map_err(failed())?;
-            session.io.warn(format!("Replaced {} with {}.", summary(&old), summary(&one)));
+            if has_same_settings(&old, &one) {
+                session.io.unchanged(
+                    format!("{} already existed", summary(&old)),
+                    "-allow and -deny choose the action.",
+                );
+            } else {
+                session.io.warn(format!("Replaced {} with {}.", summary(&old), summary(&one)));
+            }
             continue;
         }
         // The legacy API supports neither peers nor sameness groups.

@@ -54,6 +54,13 @@ struct Ring {
     error: String,
 }
 
+impl Ring {
+    /// Whether `holders` counts every node of the pool for `key`.
+    fn all_have(&self, holders: Option<&BTreeMap<String, u64>>, key: &str) -> bool {
+        holders.and_then(|holders| holders.get(key)) == Some(&self.num_nodes)
+    }
+}
+
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     let flags = &session.flags;
     let (list, list_primary) = (flags.bool("list"), flags.bool("list-primary"));
@@ -89,22 +96,34 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     };
     let path = "/v1/operator/keyring";
     let body = |key: &str| serde_json::json!({ "Key": key }).to_string();
+    // Only the local pools are asked, so that a distant datacenter does not delay the change.
+    let is_everywhere = |holds: &dyn Fn(&Ring) -> bool| {
+        only_partition.is_empty()
+            && rings(&client, query.clone().with("local-only", "true")).is_ok_and(|rings| {
+                !rings.is_empty() && rings.iter().all(|ring| ring.error.is_empty() && holds(ring))
+            })
+    };
     if !install.is_empty() {
+        let was_installed = is_everywhere(&|ring| ring.all_have(ring.keys.as_ref(), &install));
         change(session, "Installing new gossip encryption key", &|| {
             client.post(path, query.clone(), body(&install)).map(drop)
-        })
+        })?;
+        if was_installed {
+            session.io.warn("Warning: every agent of this datacenter already had that key. `keygen` makes a new one, and `keyring -use` makes a key the primary.");
+        }
+        Ok(())
     } else if !use_key.is_empty() {
+        let was_primary = is_everywhere(&|ring| ring.all_have(ring.primary_keys.as_ref(), &use_key));
         change(session, "Changing primary gossip encryption key", &|| {
             client.put(path, query.clone(), body(&use_key)).map(drop)
-        })
+        })?;
+        if was_primary {
+            session.io.warn("Warning: that key was already the primary of every agent of this datacenter. `keyring -list` shows the installed keys.");
+        }
+        Ok(())
     } else if !remove.is_empty() {
-        // Only the local pools are asked, so that a distant datacenter does not delay the removal.
-        let lacks_key = |ring: &Ring| {
-            ring.error.is_empty() && ring.keys.as_ref().is_some_and(|keys| !keys.contains_key(&remove))
-        };
-        let was_absent = only_partition.is_empty()
-            && rings(&client, query.clone().with("local-only", "true"))
-                .is_ok_and(|rings| !rings.is_empty() && rings.iter().all(lacks_key));
+        let was_absent =
+            is_everywhere(&|ring| ring.keys.as_ref().is_some_and(|keys| !keys.contains_key(&remove)));
         change(session, "Removing gossip encryption key", &|| {
             client.delete(path, query.clone(), body(&remove)).map(drop)
         })?;

@@ -2,9 +2,10 @@
 
 use api_client::{
     Path,
-    blocking::{Client, Params},
+    blocking::{Answer, Client, Params},
 };
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
 /// Whether the agent says that the object does not exist, and ACLs cannot have hidden it.
 pub(super) fn is_absent(client: &Client, path: impl Into<Path>, query: Params) -> bool {
@@ -18,4 +19,13 @@ pub(super) fn try_read<T: DeserializeOwned>(
     query: Params,
 ) -> Option<T> {
     client.get(path, client.scoped(query)).and_then(|answer| answer.json()).ok()
+}
+
+/// Whether the object that a write has returned is `old`, except for the fields that each write may renew.
+pub(super) fn is_rewritten(old: Option<Map<String, Value>>, written: &Answer) -> bool {
+    let content = |mut fields: Map<String, Value>| {
+        fields.retain(|key, _| !matches!(key.as_str(), "CreateIndex" | "ModifyIndex" | "Hash"));
+        fields
+    };
+    old.is_some_and(|old| written.json().is_ok_and(|new| content(old) == content(new)))
 }

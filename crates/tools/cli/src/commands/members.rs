@@ -52,10 +52,13 @@ impl Member {
         STATUSES.get(usize::from(self.status)).unwrap_or(&STATUSES[0])
     }
     fn address(&self) -> String {
+        self.address_at(&self.port.to_string())
+    }
+    fn address_at(&self, port: &str) -> String {
         if self.addr.contains(':') {
-            format!("[{}]:{}", self.addr, self.port)
+            format!("[{}]:{port}", self.addr)
         } else {
-            format!("{}:{}", self.addr, self.port)
+            format!("{}:{port}", self.addr)
         }
     }
     /// Praetor's version. Servers have a tag for it; `build` has it without dots.
@@ -81,6 +84,29 @@ pub(super) fn status_of(client: &Client, name: &str, wan: bool) -> Option<&'stat
     let all: Vec<Member> = try_read(client, "/v1/agent/members", query)?;
     let mut named = all.iter().filter(|member| member.name == name);
     named.next().filter(|_| named.next().is_none()).map(Member::status)
+}
+
+/// The names of the members that are alive, unless the agent does not tell.
+pub(super) fn alive(client: &Client) -> Option<Vec<String>> {
+    // Without the command's scope, as for an event.
+    let answer = client.get("/v1/agent/members", Params::new().with("segment", "_all")).ok()?;
+    let all: Vec<Member> = answer.json().ok()?;
+    Some(all.into_iter().filter(|member| member.status() == "alive").map(|member| member.name).collect())
+}
+
+/// The name of the server that is alive in gossip and has this ID or RPC address. An empty `datacenter` is the agent's own.
+pub(super) fn live_server(client: &Client, datacenter: &str, id_or_address: &str) -> Option<String> {
+    let is_meant = |member: &Member| {
+        let address = member.address_at(member.tag("port"));
+        member.is_server()
+            && member.status() == "alive"
+            && (datacenter.is_empty() || member.tag("dc").eq_ignore_ascii_case(datacenter))
+            && (member.tag("id").eq_ignore_ascii_case(id_or_address) || address == id_or_address)
+    };
+    let find =
+        |query| try_read::<Vec<Member>>(client, "/v1/agent/members", query)?.into_iter().find(is_meant);
+    let in_wan = || (!datacenter.is_empty()).then(|| find(Params::new().with("wan", "1")))?;
+    find(Params::new()).or_else(in_wan).map(|member| member.name)
 }
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {

@@ -3,7 +3,7 @@
 use super::{
     Command, Common, Context, Failure, Outcome,
     acl::format::{FORMAT, Format},
-    lookup::is_absent,
+    lookup::{is_absent, is_rewritten, try_read},
 };
 use crate::{
     flags::{Flag, Kind},
@@ -347,11 +347,17 @@ fn put(
     client: &Client,
     format: Format,
     (kind, name): (&TenancyKind, &str),
+    old: Option<Map<String, Value>>,
     object: Map<String, Value>,
 ) -> Outcome {
     let answer = client
         .put(Path::of(kind.item_path, name), client.scoped(Params::new()), Value::Object(object).to_string())
         .map_err(Failure::request(format!("Error writing {} {}", kind.noun.to_lowercase(), quote(name))))?;
+    if is_rewritten(old, &answer) {
+        let noun = kind.noun.to_lowercase();
+        let why = format!("the {noun} {} already had these settings", quote(name));
+        session.io.unchanged(why, &format!("`{noun} read` shows them."));
+    }
     format.show(session, &answer, format_single)
 }
 
@@ -367,7 +373,7 @@ fn create(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     }
     let mut object = Map::from_iter([("Name".to_owned(), json!(name))]);
     apply_flags(session, &mut object, [false; 2]);
-    put(session, &client, format, (kind, &name), object)
+    put(session, &client, format, (kind, &name), None, object)
 }
 
 fn update(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
@@ -376,7 +382,7 @@ fn update(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let old = fetch(&client, kind, &name)?.ok_or_else(|| not_found(kind, &name))?;
     let mut object = old.json().map_err(|e| Failure::new(e.to_string()))?;
     apply_flags(session, &mut object, [session.flags.bool("merge-meta"), session.flags.bool("merge-acls")]);
-    put(session, &client, format, (kind, &name), object)
+    put(session, &client, format, (kind, &name), old.json().ok(), object)
 }
 
 fn not_found(kind: &TenancyKind, name: &str) -> Failure {
@@ -400,7 +406,8 @@ fn write(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let name =
         name.filter(|name| !name.is_empty()).ok_or_else(|| refuse("Name is missing".into()))?.to_owned();
     let client = session.client()?;
-    put(session, &client, format, (kind, &name), object)
+    let old = try_read(&client, Path::of(kind.item_path, &name), Params::new());
+    put(session, &client, format, (kind, &name), old, object)
 }
 
 fn read(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {

@@ -479,3 +479,50 @@ fn events_are_fired_with_their_filters() {
             .starts_with("Failed to compile node filter regexp")
     );
 }
+
+#[test]
+fn a_failed_read_for_a_note_fails_no_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = [("a", "Kind = \"mesh\""), ("b", "Kind = \"proxy-defaults\" Name = \"global\"")];
+    let [a, b] = files.map(|(name, text)| {
+        let path = dir.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    });
+    for (args, write, read) in [
+        (&["kv", "put", "k", "v"][..], "PUT /v1/kv/k", "GET /v1/kv/k"),
+        (&["config", "write", &a], "PUT /v1/config", "GET /v1/config/mesh/mesh"),
+        (&["config", "write", &a, &b], "PUT /v1/config-txn", "POST /v1/config-plan?changes-only="),
+        (
+            &["keyring", "-use", "K"],
+            "PUT /v1/operator/keyring",
+            "GET /v1/operator/keyring?local-only=true&partial=true",
+        ),
+        (&["acl", "set-agent-token", "dns", "t"], "PUT /v1/agent/token/dns", "GET /v1/acl/token/self"),
+        (
+            &["operator", "raft", "remove-peer", "-id", "i"],
+            "DELETE /v1/operator/raft/peer?id=i",
+            "GET /v1/agent/members",
+        ),
+        (
+            &["event", "-name", "e", "-node", "n"],
+            "PUT /v1/event/fire/e?node=n",
+            "GET /v1/agent/members?segment=_all",
+        ),
+        (
+            &["event", "-name", "e", "-service", "s"],
+            "PUT /v1/event/fire/e?service=s",
+            "GET /v1/catalog/services?ns=%2A&stale=",
+        ),
+    ] {
+        for (status, body) in [(500, "No cluster leader"), (403, "Permission denied"), (200, "<html>")] {
+            let done = if args[0] == "event" { r#"{"ID":"7"}"# } else { "true" };
+            let fake =
+                Fake::start(&[("GET /v1/agent/self", 200, "{}"), (write, 200, done), (read, status, body)]);
+            let ran = fake.run(args);
+            assert!(ran.code == 0 && ran.err.is_empty(), "{args:?} after {status}: {ran:?}");
+            let seen = fake.seen.lock().unwrap().concat();
+            assert!(seen.contains(&format!("{read} ")), "{args:?}: {seen}");
+        }
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::text::{choices, text_argument};
-use api_client::{Path, blocking::Params};
+use api_client::{Path, Rejection, blocking::Params};
 
 pub(in crate::commands) static COMMAND: Command = Command {
     path: "acl set-agent-token",
@@ -55,5 +55,20 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         )
         .map_err(Failure::request(format!("Failed to set ACL token {kind:?}")))?;
     session.io.say(format!("ACL token {kind:?} set successfully"));
+    // The recovery token exists only on the agent.
+    if *slot != "agent_recovery" && !token.trim().is_empty() && is_unknown(session, token.trim()) {
+        session.io.warn(
+            "Warning: the servers do not know this token, and refuse it until it is created or replicated. TOKEN must be a SecretID, not an AccessorID.",
+        );
+    }
     Ok(())
+}
+
+/// Whether the servers of the agent's datacenter say that `secret` is no token.
+fn is_unknown(session: &Context<'_, '_>, secret: &str) -> bool {
+    let Ok(client) = session.client_as(secret) else { return false };
+    let answer = client.get("/v1/acl/token/self", Params::new());
+    answer.is_err_and(|error| {
+        matches!(error.rejection(), Some(Rejection::TokenNotFound | Rejection::ObjectNotFound))
+    })
 }

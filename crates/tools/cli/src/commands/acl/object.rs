@@ -7,7 +7,10 @@ use super::{
     format::{Format, capitalize},
     rule_messages,
 };
-use crate::flags::{Flag, Kind, Parsed};
+use crate::{
+    commands::lookup::{is_rewritten, try_read},
+    flags::{Flag, Kind, Parsed},
+};
 use api_client::{
     ClientError, Path,
     blocking::{Answer, Client, Params},
@@ -135,7 +138,12 @@ pub(super) fn read<T: Object>(context: &mut Context<'_, '_>, format: Format) -> 
 pub(super) fn update<T: Object>(context: &mut Context<'_, '_>, format: Format) -> Outcome {
     let (client, key, fields) = T::edit(context)?;
     let action = format!("{} {} {key:?}", T::UPDATE_ERROR, T::NOUN);
+    let old = try_read(&client, T::path(&key), Params::new());
     let answer = put(context, &client, T::path(&key), fields, action)?;
+    if is_rewritten(old, &answer) {
+        let why = format!("the {} {key:?} already had these settings", T::NOUN);
+        context.io.unchanged(why, "-help lists the options that change it.");
+    }
     format.show(context, &answer, T::pretty)
 }
 

@@ -132,7 +132,16 @@ pub(super) fn request(
     deletions: &[Value],
     query: Params,
 ) -> Result<Plan, Failure> {
-    let entries: Vec<_> = files.valid.iter().map(|(file, _)| &file.value).collect();
+    request_for(client, &Vec::from_iter(files.valid.iter().map(|(file, _)| &file.value)), deletions, query)
+}
+
+/// As [`request`], for entries in the API's JSON.
+pub(super) fn request_for(
+    client: &Client,
+    entries: &[&Value],
+    deletions: &[Value],
+    query: Params,
+) -> Result<Plan, Failure> {
     let body = json!({ "Entries": entries, "Delete": deletions }).to_string();
     client.post("/v1/config-plan", client.scoped(query), body).and_then(|answer| answer.json()).map_err(
         |error| {

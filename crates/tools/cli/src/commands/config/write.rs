@@ -7,13 +7,14 @@ use super::{
     txn::{self, Unwritten},
 };
 use crate::{
-    commands::{Command, Common, Context, Failure, Outcome},
+    commands::{Command, Common, Context, Failure, Outcome, lookup::try_read},
     flags::{Flag, Kind},
 };
 use api::entry::older_clients::FIELDS_KEY;
 use api_client::blocking::{Client, Params};
-use config_plan::report::Change;
+use config_plan::report::{Action, Change};
 use entries::lint::{self, Problem};
+use serde_json::Value;
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 use types::{
     Tenancy,
@@ -50,13 +51,46 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         [name] if !Path::new(name).is_dir() && !owner::is_given(session) => {
             let file = File::load(session, name)?;
             let client = session.client()?;
+            let prepared = file.prepared().ok();
+            // A plan reads all entries, so it only confirms what a read of this one suggests.
+            let is_likely = prepared.as_ref().is_some_and(|entry| has_stored_hash(&client, &file, entry));
+            let repeated = if is_likely { already_stored(&client, &[&file.value]) } else { Vec::new() };
             write(session, &client, &file)?;
-            let valid = Vec::from_iter(file.prepared().ok().map(|entry| (file, entry)));
+            report_repeated(session, &repeated, 1);
+            let valid = Vec::from_iter(prepared.map(|entry| (file, entry)));
             warn(session, &client, &Files { valid, invalid: Vec::new() });
             Ok(())
         }
         _ if session.flags.bool("cas") => Err(Failure::new("-cas needs a single file, and no -owner")),
         _ => write_all(session),
+    }
+}
+
+fn has_stored_hash(client: &Client, file: &File, prepared: &ConfigEntry) -> bool {
+    let path = super::path(prepared.kind().as_str(), &api::entry::shown_name(prepared));
+    try_read(client, &path, file.owner()).is_some_and(|stored: Value| stored["Hash"] == prepared.hash)
+}
+
+/// The labels of the entries that a write would leave as they are; none if the agent makes no plan.
+fn already_stored(client: &Client, entries: &[&Value]) -> Vec<String> {
+    let plan = plan::request_for(client, entries, &[], Params::new().flag("changes-only", true));
+    let changes = plan.map(|plan| plan.changes).unwrap_or_default().into_iter();
+    changes.filter(|change| change.action == Action::None).map(|change| change.entry).collect()
+}
+
+/// Says how many of the `total` writes and deletions had no effect.
+fn report_repeated(session: &mut Context<'_, '_>, repeated: &[String], total: usize) {
+    let remedy = "`config plan` shows what a file would change.";
+    match repeated {
+        [] => {}
+        [only] if total == 1 => session.io.unchanged(format!("{only} already had this content"), remedy),
+        all if all.len() == total => {
+            session.io.unchanged(format!("all {total} entries already had this content"), remedy);
+        }
+        some => session.io.warn(format!(
+            "Changed {} of {total} entries. The rest already had this content.",
+            total.saturating_sub(some.len())
+        )),
     }
 }
 
@@ -79,6 +113,7 @@ fn write_all(session: &mut Context<'_, '_>) -> Outcome {
     }
     let changes = || plan::request(&client, &files, &deletions, Params::new().flag("changes-only", true));
     let entries = Vec::from_iter(files.valid.iter().map(|(file, _)| &file.value));
+    let repeated = already_stored(&client, &entries);
     match txn::write(&client, &entries, &deletions, is_owned) {
         Ok(()) => {
             files.valid.iter().for_each(|(file, _)| report(session, &file.entry));
@@ -95,6 +130,7 @@ fn write_all(session: &mut Context<'_, '_>) -> Outcome {
         }
         Err(Unwritten::Failed(failure)) => return Err(failure),
     }
+    report_repeated(session, &repeated, entries.len() + deletions.len());
     warn(session, &client, &files);
     Ok(())
 }

@@ -125,11 +125,7 @@ fn run(session: &mut Context<'_, '_>, source: Source) -> Outcome {
     } else if !applies {
         let texts: Vec<String> = import.render(format).into_iter().map(|file| file.text).collect();
         let text = texts.join(if format == Format::Crd { "---\n" } else { "\n" });
-        session
-            .io
-            .0
-            .write_stdout(text.as_bytes())
-            .map_err(|e| Failure::new(format!("Error writing output: {e}")))?;
+        session.io.try_show(&text).map_err(|e| Failure::new(format!("Error writing output: {e}")))?;
     }
     let applied = if applies { apply::run(session, &mut import) } else { Ok(()) };
     import.notes.iter().for_each(|note| session.io.warn(note.to_string()));

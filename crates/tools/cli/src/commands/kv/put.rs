@@ -1,12 +1,13 @@
 //! `kv put`.
 
 use crate::{
-    commands::{Command, Common, Context, Failure, Outcome},
+    commands::{Command, Common, Context, Failure, Outcome, lookup::try_read},
     flags::{Flag, Kind},
     text::argument_or_file,
 };
-use api_client::blocking::Params;
+use api_client::blocking::{Client, Params};
 use base64::{Engine, engine::general_purpose::STANDARD};
+use serde_json::Value;
 
 pub(crate) static COMMAND: Command = Command {
     path: "kv put",
@@ -71,8 +72,9 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         )));
     }
     let mut query = Params::new();
-    if let Some(flags) = flags.number::<u64>("flags").filter(|n| *n != 0) {
-        query = query.with("flags", flags.to_string());
+    let number = flags.number::<u64>("flags").unwrap_or(0);
+    if number != 0 {
+        query = query.with("flags", number.to_string());
     }
     if let Some(ttl) = flags.given("ttl") {
         api::duration::parse(ttl).map_err(|e| Failure::duration("ttl", ttl, &e))?;
@@ -106,15 +108,30 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         session.warn_of_ignored(&["release"], "with -acquire");
     }
     let client = session.client()?;
+    let path = format!("/v1/kv/{key}");
+    let is_repeated = !acquire && !release && !query.has("ttl") && holds(&client, &path, &data, number);
     let answer = client
-        .put(&format!("/v1/kv/{key}"), client.scoped(query), data)
+        .put(&path, client.scoped(query), data)
         .map_err(Failure::request("Error! Failed writing data"))?;
     if answer.text() != "true" {
         return Err(Failure::new(refused));
     }
     session.io.say(format!("Success! {done}: {key}"));
+    if is_repeated {
+        // The API does not show whether a key has a TTL.
+        let why = format!("{key:?} already had this value, so its watchers are not woken");
+        session.io.unchanged(why, "Only its TTL has ended, if it had one.");
+    }
     if args.len() == 1 && key.contains('=') && !acquire && !release {
         session.io.warn("Warning: the value is empty. Separate KEY and DATA with a space, not with \"=\".");
     }
     Ok(())
+}
+
+/// Whether the key is stored as a plain write of `data` and `flags` would leave it. Such a write resets `LockIndex`.
+fn holds(client: &Client, path: &str, data: &[u8], flags: u64) -> bool {
+    try_read(client, path, Params::new()).is_some_and(|[stored]: [Value; 1]| {
+        let value = stored["Value"].as_str().unwrap_or_default();
+        stored["Flags"] == flags && stored["LockIndex"] == 0 && value == STANDARD.encode(data)
+    })
 }

@@ -1,7 +1,7 @@
 //! `operator raft`.
 
 use crate::{
-    commands::{Command, Common, Context, Failure, Outcome},
+    commands::{Command, Common, Context, Failure, Outcome, members::live_server},
     flags::{Flag, Kind},
     table::{columns, row},
 };
@@ -108,11 +108,18 @@ fn remove_peer(session: &mut Context<'_, '_>) -> Outcome {
     }
     let client = session.client()?;
     let query = Params::new().with_some("address", &address).with_some("id", &id);
+    let live =
+        live_server(&client, session.flags.text("datacenter"), if id.is_empty() { &address } else { &id });
     client
         .delete("/v1/operator/raft/peer", client.scoped(query), "")
         .map_err(Failure::request("Error removing peer"))?;
     let what = if id.is_empty() { format!("address {address:?}") } else { format!("id {id:?}") };
     session.io.say(format!("Removed peer with {what}"));
+    if let Some(name) = live {
+        session.io.warn(format!(
+            "Warning: {name:?} is alive in gossip, so the leader will add it again. To remove a running server, run `leave` on it."
+        ));
+    }
     Ok(())
 }
 
