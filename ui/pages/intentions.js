@@ -135,15 +135,22 @@ async function all({ signal, again }) {
   }) }, 'Deny by default');
   const usual = h('span');
   let latest = 0;
-  async function showDefault() {
+  /** The intentions that the shown default was checked for; `null` if it is unknown. @type {string | null} */
+  let checked = null;
+  /** @param {Intention[]} intentions */
+  async function showDefault(intentions) {
+    const wildcards = JSON.stringify(intentions.filter((i) => i.SourceName === '*' && i.DestinationName === '*'));
+    if (wildcards === checked) return;
+    checked = wildcards;
     const own = ++latest;
     // No service has this name, so only a wildcard intention or the default policy can decide.
     const found = await read('connect/intentions/check', { source: '-', destination: '-' }, signal).catch(() => null);
     if (own !== latest) return;
+    if (!found) checked = null;
     deny.hidden = found?.Allowed === false;
     replace(usual, found && `Connections that match no intention for their source or destination are ${found.Allowed ? 'allowed' : 'denied'}.`);
   }
-  live('connect/intentions', {}, (found, filtered) => (rows.show(found, filtered), showDefault()), (error) => replace(note, trouble(error)), signal);
+  live('connect/intentions', {}, (found, filtered) => (rows.show(found, filtered), showDefault(found)), (error) => replace(note, trouble(error)), signal);
   return {
     title: 'Intentions', stop: rows.stop,
     node: h('div', null, heading('Intentions', link('intentions/create', 'Create intention'), can ? deny : h('span.dim', null, 'Requires intentions = "write" for the destination.')),

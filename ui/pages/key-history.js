@@ -66,7 +66,8 @@ export function showHistory(key, writable, reverted) {
     guarded(list, async () => {
       /** @type {Version[] | null} */
       const versions = await read(`kv-history/versions/${path}`).catch((error) => {
-        if (error instanceof Failure && error.text.startsWith('No history is kept')) return null;
+        // The API's status for a key outside all prefixes with a history.
+        if (error instanceof Failure && error.status === 400) return null;
         throw error;
       });
       if (!versions) return replace(list, noHistory(key));

@@ -1,5 +1,6 @@
 // The code editor: what it highlights and reports, and what it leaves alone.
 import assert from 'node:assert/strict';
+import { played } from './outages.mjs';
 
 /** Sample texts per format, each with the line of its first syntax error (0 if valid). @type {Record<string, [string, number][]>} */
 const SAMPLES = {
@@ -39,6 +40,14 @@ export async function editor({ page, goto, sees, click, button, put, write, ever
   await button('History');
   await sees("praetor kv history enable 'code/'");
   await button('Close');
+  // The status decides, not the wording.
+  for (const [status, body, wanted] of [[400, 'Other words', 'praetor kv history enable'], [500, 'No history is kept', '500 No history is kept']]) {
+    await played({ page }, (path) => path.startsWith('kv-history/versions/') && { status, body }, async () => {
+      await button('History');
+      await sees(wanted);
+      await button('Close');
+    });
+  }
   await put('kv-history/prefix/code/', '');
   await put('kv/code/app.yaml', 'port: 81');
   await put('kv/code/app.yaml', 'port: 82');

@@ -194,6 +194,27 @@ async function charts(t) {
   });
 }
 
+/** Without requests, the chart shows bytes, and without those it says so. @param {Tools} t */
+async function tcpChart(t) {
+  const metric = { consul_source_service: 'front', consul_source_namespace: 'mall', consul_destination_full_target: 'basket.mall.dc1.internal.domain' };
+  let bytes = ['4096', '1536'];
+  const prometheus = (/** @type {string} */ path, /** @type {URLSearchParams} */ query) => {
+    const isBytes = /rx_bytes_total\{.*source_service.* \+ .*tx_bytes_total\{/.test(query.get('query') ?? '');
+    // An Envoy cluster that carries TCP may report zero requests.
+    const values = (isBytes ? bytes : ['0', '0']).map((value, at) => [at * 120, value]);
+    if (path.endsWith('/query_range')) return json({ data: { result: [{ metric: isBytes ? {} : { envoy_response_code: '200' }, values }] } });
+    return path.endsWith('/query') && json({ data: { result: isBytes ? [{ metric, value: [0, '1536'] }] : [] } });
+  };
+  await played(t, prometheus, async () => {
+    await open(t, 'mesh');
+    await t.click('.edge .rate');
+    await t.sees(/front → basket\s[^]*Throughput 1.5 KB\/s\s+Last 2 minutes, peak 4.0 KB\/s/);
+    bytes = ['0', '0'];
+    await t.click('.node[aria-label=basket] > .head > div + div');
+    await t.sees(/To basket\s[^]*No traffic in the last minutes/);
+  });
+}
+
 /** Data that failed to load or is hidden is not reported as healthy. @param {Tools} t */
 async function unknown(t) {
   await played(t, (path) => path.startsWith('config-') && { status: 500, body: 'out of order' }, async () => {
@@ -214,6 +235,7 @@ export async function entries(t) {
   await setUp(t);
   await agreement(t);
   await charts(t);
+  await tcpChart(t);
   await repair(t);
   await planned(t);
   await createAndDelete(t);

@@ -350,10 +350,19 @@ async function reason(t) {
   await t.click('[aria-label="asks to answers: allowed. Edit intention"]');
   await t.sees('Connections from asks to answers are allowed by the default policy.');
   await t.button('Cancel');
-  await t.click('nav a[href$="/intentions"]');
-  await t.sees('Deny by default');
-  await t.put(all, { Action: 'deny' });
-  await t.sees('destination are denied');
+  // The default is checked again only when a wildcard intention changes.
+  let checks = 0;
+  await played(t, (path, query) => void (path === 'connect/intentions/check' && query.get('source') === '-' && checks++), async () => {
+    await t.click('nav a[href$="/intentions"]');
+    await t.sees('Deny by default');
+    const exact = 'connect/intentions/exact?source=asks&destination=answers';
+    await t.put(exact, { Action: 'allow' });
+    await t.sees('asks → answers');
+    await t.put(all, { Action: 'deny' });
+    await t.sees('destination are denied');
+    assert.equal(checks, 2);
+    await remove(t, exact);
+  });
   assert.doesNotMatch(await t.text(), /Deny by default/);
   if (!before) await remove(t, all);
   for (const name of ['asks', 'answers']) await t.put(`agent/service/deregister/${name}`, '');
