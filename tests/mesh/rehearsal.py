@@ -149,6 +149,7 @@ def cut_over(site: Site, servers: list[Host]) -> Traffic:
         on_all(clients, lambda host: host.step("swap"))
         traffic.settles()
     with stage("Envoy reconnects"):
+        site.admin.step_when_possible("status")
         proxies_reconnect(site)
         traffic.finish(MESH)
     with stage("nothing was lost"):

@@ -3,7 +3,7 @@
 use crate::{
     autopilot::server_id,
     membership::RaftServer,
-    reconcile::{deregister, has_id, plan_member},
+    reconcile::{announce, deregister, has_id, plan_member},
 };
 use std::collections::BTreeMap;
 use types::{
@@ -21,6 +21,8 @@ pub(crate) enum Gone {
     Unknown,
     /// Gossip reaped the member with this node ID.
     Reaped(Str),
+    /// Gossip does not know the node, and its grace period ends at this time, in Unix milliseconds. It stays, and its check says so.
+    Awaited(u64),
     /// Throughout the grace period, every full reconciliation found the node missing from the gossip member list.
     Missing,
 }
@@ -104,6 +106,7 @@ impl<'a> Claims<'a> {
         let Some(member) = self.holder(name, rows) else {
             let may_deregister = match gone {
                 Gone::Unknown => false,
+                Gone::Awaited(deadline_ms) => return announce(rows, *deadline_ms),
                 Gone::Reaped(id) => rows.node.as_ref().is_some_and(|n| has_id(n, id)),
                 Gone::Missing => true,
             };

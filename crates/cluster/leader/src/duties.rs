@@ -12,6 +12,7 @@ pub(crate) mod tokens;
 pub(crate) mod tombstones;
 
 use crate::{
+    awaited::Awaited,
     config::LeaderConfig,
     deletion_clock::DeletionClock,
     isolation::Isolation,
@@ -74,10 +75,13 @@ pub(crate) struct Duties<'a, R> {
     pub awaits_voter: bool,
     /// Catalog nodes that have a `serfHealth` check but no gossip member.
     pub orphans: Orphans,
+    pub awaited: &'a Awaited,
     /// Nodes whose last write was refused, as by a disk that hung for a moment.
     pub refused: reconcile::Nodes,
     pub index_ages: &'a tombstones::IndexAges,
     pub started: Instant,
+    /// The same moment in Unix milliseconds.
+    pub started_ms: u64,
     /// Whether ACLs were initialized in this term, or are disabled.
     pub acls_initialized: bool,
 }

@@ -1,6 +1,6 @@
 //! Expiry of sessions and keys with a TTL.
 
-use crate::duties::BATCH_MAX;
+use crate::{awaited::Awaited, duties::BATCH_MAX, orphans::Name};
 use rpc::{Follower, Pace, Reader, Renewals, Writer};
 use runtime::WallClock;
 use std::{
@@ -30,8 +30,8 @@ const PACE: Pace =
 #[derive(Default)]
 pub(crate) struct Timers(BTreeMap<(Tenancy, Str), Timer>);
 
-#[derive(Clone, Copy, PartialEq, Debug)]
 struct Timer {
+    node: Name,
     since: Instant,
     /// Time from `since` until the session expires.
     lifetime: Duration,
@@ -45,7 +45,11 @@ impl Timers {
             let key = (session.tenancy.clone(), session.id.clone());
             let lifetime = Duration::from_nanos(session.ttl_ns).saturating_mul(TTL_MULTIPLIER);
             removed.remove(&key);
-            self.0.entry(key).or_insert(Timer { since: now, lifetime });
+            self.0.entry(key).or_insert_with(|| Timer {
+                node: (session.tenancy.node_scope(), session.node.folded()),
+                since: now,
+                lifetime,
+            });
         }
         for key in removed {
             self.0.remove(&key);
@@ -58,9 +62,12 @@ impl Timers {
     }
 
     /// Returns the expired sessions, and marks them so that they can no longer be renewed.
-    pub fn due(&mut self, now: Instant, renewals: &Renewals) -> Vec<(Tenancy, Str)> {
+    pub fn due(&mut self, now: Instant, renewals: &Renewals, awaited: &Awaited) -> Vec<(Tenancy, Str)> {
         let mut expired = Vec::new();
         for ((tenancy, id), timer) in &mut self.0 {
+            if timer.since + timer.lifetime <= now {
+                timer.since = timer.since.max(awaited.last(&timer.node, now).unwrap_or(timer.since));
+            }
             while timer.since + timer.lifetime <= now {
                 match renewals.end(tenancy, id, timer.since) {
                     Some(renewed) => timer.since = renewed,
@@ -83,6 +90,7 @@ pub(crate) struct Expiry<'a> {
     pub submit: &'a dyn Writer,
     pub query: &'a dyn Reader,
     pub renewals: &'a Renewals,
+    pub awaited: &'a Awaited,
     pub clock: &'a dyn WallClock,
     pub token: &'a SecretToken,
 }
@@ -163,7 +171,7 @@ impl Expiry<'_> {
     async fn expire_due(&self, timers: &mut Timers, deadlines: &Deadlines) -> Result<bool, RequestError> {
         let now_ms = self.clock.unix_ms();
         let keys: Vec<_> = deadlines.keys.iter().take_while(|(_, _, at)| *at <= now_ms).cloned().collect();
-        let sessions = timers.due(Instant::now(), self.renewals);
+        let sessions = timers.due(Instant::now(), self.renewals, self.awaited);
         let wrote = !keys.is_empty() || !sessions.is_empty();
         for keys in keys.chunks(BATCH_MAX) {
             self.write(Command::ExpireKeys { keys: keys.to_vec() }).await?;
@@ -209,15 +217,44 @@ mod tests {
     fn a_session_expires_twice_its_ttl_after_the_last_renewal() {
         let (start, s) = (Instant::now(), Duration::from_secs(1));
         let (mut timers, renewals) = (Timers::default(), Renewals::default());
+        let awaited = Awaited::new(Duration::ZERO);
         timers.sync(&listed(&["a", "b"]), start);
         assert_eq!(timers.next(), Some(start + 20 * s));
         assert!(renewals.renew(&Tenancy::default(), &"a".into(), start + 9 * s));
-        assert!(timers.due(start + 19 * s, &renewals).is_empty());
-        assert_eq!(timers.due(start + 20 * s, &renewals), [(Tenancy::default(), Str::new("b"))]);
+        assert!(timers.due(start + 19 * s, &renewals, &awaited).is_empty());
+        assert_eq!(timers.due(start + 20 * s, &renewals, &awaited), [(Tenancy::default(), Str::new("b"))]);
         timers.sync(&listed(&["a"]), start + 21 * s);
         assert_eq!(timers.next(), Some(start + 29 * s), "the renewal counts, not the look at the list");
-        assert_eq!(timers.due(start + 29 * s, &renewals).len(), 1);
+        assert_eq!(timers.due(start + 29 * s, &renewals, &awaited).len(), 1);
         assert!(!renewals.renew(&Tenancy::default(), &"a".into(), start + 29 * s));
+    }
+
+    #[test]
+    fn the_ttl_of_a_session_runs_from_when_its_agent_has_joined() {
+        let (start, node) = (Instant::now(), (Tenancy::default(), Str::default()));
+        let at = |second| start + Duration::from_secs(second);
+        // The second of the leader's first pass, whether that finds the node missing, its joining, and the expiry.
+        for (compared, is_missing, joins, expires) in [
+            (0, true, 19, 39),
+            (0, true, 100, 120),
+            (30, true, 45, 65),
+            (0, false, 5, 20),
+            (30, false, 0, 40),
+        ] {
+            let (mut timers, renewals) = (Timers::default(), Renewals::default());
+            let awaited = Awaited::new(Duration::from_secs(900));
+            timers.sync(&listed(&["a"]), start);
+            let expired = (0..200).find(|second| {
+                if *second == compared {
+                    awaited.set(is_missing.then(|| node.clone()).into_iter().collect(), at(*second));
+                }
+                if *second == joins {
+                    awaited.joined(&node, at(*second));
+                }
+                !timers.due(at(*second), &renewals, &awaited).is_empty()
+            });
+            assert_eq!(expired, Some(expires), "joined at {joins}");
+        }
     }
 
     /// Records the submitted commands.
@@ -248,8 +285,15 @@ mod tests {
         ];
         let (script, written, renewals) = (rpc::Script::new(lines), Written::default(), Renewals::default());
         let (clock, token) = (runtime::TestClock::at(0), SecretToken::default());
-        let expiry =
-            Expiry { submit: &written, query: &script, renewals: &renewals, clock: &clock, token: &token };
+        let awaited = &Awaited::new(Duration::ZERO);
+        let expiry = Expiry {
+            submit: &written,
+            query: &script,
+            renewals: &renewals,
+            awaited,
+            clock: &clock,
+            token: &token,
+        };
         tokio::select! {
             () = expiry.run() => {}
             indexes = script.played() => assert_eq!(indexes, [0, 9, 0, 9, 4, 5]),

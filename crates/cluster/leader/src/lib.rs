@@ -11,6 +11,7 @@
 
 mod authority;
 mod autopilot;
+mod awaited;
 mod claims;
 mod config;
 mod deletion_clock;

@@ -7,7 +7,7 @@ use std::{
 use types::{Str, Tenancy};
 
 /// A partition and a case-folded node name.
-type Name = (Tenancy, Str);
+pub(crate) type Name = (Tenancy, Str);
 
 /// When each catalog node was first seen without a gossip member. A new leader starts with an empty map.
 #[derive(Default, Debug)]
@@ -29,6 +29,14 @@ impl Orphans {
             members_complete && now.saturating_sub(since) >= grace
         };
         found.into_iter().filter(is_expired).collect()
+    }
+
+    /// The nodes whose `grace` has not ended at `now`, and the time at which it does.
+    pub(crate) fn awaited(&self, now: Duration, grace: Duration) -> impl Iterator<Item = (&Name, Duration)> {
+        self.0
+            .iter()
+            .map(move |(name, since)| (name, since.saturating_add(grace)))
+            .filter(move |(_, end)| *end > now)
     }
 }
 

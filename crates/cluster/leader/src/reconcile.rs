@@ -48,12 +48,25 @@ pub(crate) fn change(write: &Command) -> Option<&'static str> {
     ops.iter().rev().find_map(|op| match op {
         TxnOp::Check { verb: RowVerb::Set, check } if check.check_id.as_str() == SERF_HEALTH => {
             Some(match check.status.as_str() {
+                _ if api::awaited::is_output(&check.output) => {
+                    "node has no member, keeping it for the grace period"
+                }
                 status::PASSING => "member joined, marking health alive",
                 _ => "member failed, marking health critical",
             })
         }
         TxnOp::Node { verb: RowVerb::DeleteCas, .. } if ops.len() == 1 => Some("deregistering member"),
         _ => None,
+    })
+}
+
+/// Builds the command after which a node without a member no longer claims that its agent is alive. Its status stays, and so do its locks.
+pub(crate) fn announce(rows: &NodeState, deadline_ms: u64) -> Option<Command> {
+    let (node, output) = (rows.node.as_deref()?, api::awaited::output(deadline_ms));
+    let serf = rows.checks.iter().find(|check| check.check_id.as_str() == SERF_HEALTH)?;
+    (serf.status == status::PASSING && serf.output != output).then(|| Command::Txn {
+        datacenter: node.datacenter.clone(),
+        ops: vec![write(node.clone()), write_check(node, status::PASSING, &output)],
     })
 }
 
@@ -148,7 +161,8 @@ fn failed(member: &Member, rows: &NodeState) -> Vec<TxnOp> {
 }
 
 fn has_status(rows: &NodeState, wanted: &str) -> bool {
-    rows.checks.iter().any(|c| c.check_id.as_str() == SERF_HEALTH && c.status == wanted)
+    let mut serf = rows.checks.iter().filter(|c| c.check_id.as_str() == SERF_HEALTH);
+    serf.any(|c| c.status == wanted && !api::awaited::is_output(&c.output))
 }
 
 /// Builds a check-and-set write of a node. If the node is unchanged, the operation only makes the transaction fail on a concurrent change.

@@ -1,6 +1,7 @@
 //! The leader loop: schedules the duties while this server is the leader.
 
 use crate::{
+    awaited::Awaited,
     config::LeaderConfig,
     deletion_clock::DeletionClock,
     duties::{
@@ -115,6 +116,7 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
                 memory.clear();
                 isolation.begin_term();
             }
+            let awaited = Awaited::new(config.unknown_node_grace_period);
             let mut duties = Duties {
                 config: &config,
                 submit: submit.as_ref(),
@@ -133,15 +135,18 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
                 not_added: BTreeMap::new(),
                 awaits_voter: false,
                 orphans: Orphans::default(),
+                awaited: &awaited,
                 refused: BTreeMap::new(),
                 index_ages,
                 started: Instant::now(),
+                started_ms: clock.unix_ms(),
                 acls_initialized: !config.access,
             };
             let expiry = Expiry {
                 submit: submit.as_ref(),
                 query: query.as_ref(),
                 renewals: &renewals,
+                awaited: &awaited,
                 clock: steady.as_ref(),
                 token: &config.token,
             };

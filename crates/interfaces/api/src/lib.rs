@@ -5,6 +5,7 @@
 //! bodies are read ([`decode`], [`request`]); Go's notation of durations ([`duration`]).
 //! Pure: works on bytes and on the records of `types`; knows no HTTP, no state, no clock.
 
+pub mod awaited;
 pub mod chain;
 pub mod decode;
 pub mod duration;

@@ -58,6 +58,11 @@ impl Cluster {
         Ok(Self { client: Client::new(settings, tasks)?, role, has_token, details: RefCell::default() })
     }
 
+    /// The namespace and partition of the settings, as query parameters.
+    pub(crate) fn tenancy(&self) -> Params {
+        self.client.tenancy()
+    }
+
     pub(crate) fn error(&self, what: impl std::fmt::Display) -> Error {
         Error::Request(format!("{} {}: {what}", self.role, self.client.shown()))
     }
@@ -93,7 +98,11 @@ impl Cluster {
 
     /// Reads a JSON response, and fails if it is incomplete.
     pub(crate) async fn json(&self, path: &str) -> Result<Value, Error> {
-        let answer = self.get(path, Vec::new()).await?;
+        self.json_with(path, Vec::new()).await
+    }
+
+    pub(crate) async fn json_with(&self, path: &str, params: Params) -> Result<Value, Error> {
+        let answer = self.get(path, params).await?;
         if is_filtered(&answer) {
             return Err(self.error(format!("{path}: ACLs hide part of the response from the token")));
         }

@@ -1,8 +1,8 @@
 //! Compares and copies data between Consul and Praetor clusters, through the public HTTP API.
 //!
-//! [`check`] lists what would differ or not work in Praetor, and [`copy`] copies one cluster to another.
+//! [`check`] lists what would differ or not work in Praetor, [`copy`] copies one cluster to another, and [`status`] follows a cut over.
 //!
-//! Both read a cluster (`cluster`, `read`) and normalize its objects to a form common to both products (`object`, `shape`). The decisions
+//! The first two read a cluster (`cluster`, `read`) and normalize its objects to a form common to both products (`object`, `shape`). The decisions
 //! involve no I/O. `carry` rejects objects that would mean something else in the destination. `copy::plan` compares the source, the
 //! destination and the record of earlier copies.
 
@@ -15,6 +15,7 @@ mod object;
 mod read;
 mod select;
 mod shape;
+pub mod status;
 
 pub use cluster::{Cluster, Error};
 pub use select::{InvalidSelector, Selection};

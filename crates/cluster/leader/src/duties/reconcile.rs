@@ -7,7 +7,7 @@ use crate::{
     reconcile::change,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 use types::{
     PeerName, RequestError, Str, Tenancy,
     command::{Command, CommandResponse},
@@ -40,6 +40,7 @@ impl<R> Duties<'_, R> {
                 MemberEvent::Resync => return self.full_pass().await,
             };
             let gone = if reaped { Gone::Reaped(Str::new(member.tag("id"))) } else { Gone::Unknown };
+            self.awaited.joined(&(member.tenancy(), fold(&member.name)), Instant::now());
             nodes.entry(member.tenancy()).or_default().insert(fold(&member.name), gone);
             received += 1;
             if received < EVENTS_MAX {
@@ -188,10 +189,15 @@ impl<R> Duties<'_, R> {
         // or the node may come from a restored snapshot.
         let now = self.started.elapsed();
         let is_complete = now >= self.config.reconcile_interval;
-        for (owner, node) in
-            self.orphans.expired(gossip, now, self.config.unknown_node_grace_period, is_complete)
-        {
+        let grace = self.config.unknown_node_grace_period;
+        for (owner, node) in self.orphans.expired(gossip, now, grace, is_complete) {
             nodes.entry(owner).or_default().insert(node, Gone::Missing);
+        }
+        self.awaited
+            .set(self.orphans.awaited(now, grace).map(|(name, _)| name.clone()).collect(), Instant::now());
+        for ((owner, node), end) in self.orphans.awaited(now, grace) {
+            let deadline_ms = self.started_ms.saturating_add(end.as_millis().try_into().unwrap_or(u64::MAX));
+            nodes.entry(owner.clone()).or_default().insert(node.clone(), Gone::Awaited(deadline_ms));
         }
         self.reconcile(nodes).await
     }

@@ -163,6 +163,7 @@ pub(crate) static ALL: &[Entry] = &[
     ),
     C(&migrate::check::COMMAND),
     C(&migrate::copy::COMMAND),
+    C(&migrate::status::COMMAND),
     C(&monitor::COMMAND),
     group(
         "namespace",

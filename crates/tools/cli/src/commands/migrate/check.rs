@@ -1,6 +1,6 @@
 //! `migrate check`.
 
-use super::{PROBLEMS, in_runtime};
+use super::{PROBLEMS, in_runtime, show, wants_json};
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome, snapshot::inspect::losses},
     flags::{Flag, Kind},
@@ -40,11 +40,7 @@ pub(crate) static COMMAND: Command = Command {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     let flags = &session.flags;
-    let json = match flags.text("format") {
-        "" | "text" => false,
-        "json" => true,
-        other => return Err(Failure::new(format!("Invalid -format {other:?}: must be text or json"))),
-    };
+    let is_json = wants_json(session)?;
     let (local, env) = (session.local, load::env(session.env.get("CONSUL_INTRO_TOKEN").map(str::to_owned)));
     let startup = |config: &config::RuntimeConfig| local.startup_problems(config);
     let machine = Machine { env: &env, startup: &startup };
@@ -76,11 +72,6 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         })?);
     }
     let summary = Summary::new(findings);
-    match json {
-        true => session
-            .io
-            .say_json(serde_json::to_string_pretty(&summary).map_err(|e| Failure::new(e.to_string()))?),
-        false => session.io.say(summary.to_string()),
-    }
+    show(session, &summary, is_json)?;
     if summary.errors > 0 { Err(Failure::silent(PROBLEMS)) } else { Ok(()) }
 }

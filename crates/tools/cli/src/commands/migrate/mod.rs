@@ -1,12 +1,37 @@
-//! `migrate check` and `migrate copy`.
+//! `migrate check`, `migrate copy` and `migrate status`.
 
 pub(super) mod check;
 pub(super) mod copy;
+pub(super) mod status;
 
-use super::Failure;
+use super::{Context, Failure};
 
 /// Exit code when the command ran and found problems.
 const PROBLEMS: i32 = 2;
+
+/// Whether `-format` asks for JSON.
+fn wants_json(session: &Context<'_, '_>) -> Result<bool, Failure> {
+    match session.flags.text("format") {
+        "" | "text" => Ok(false),
+        "json" => Ok(true),
+        other => Err(Failure::new(format!("Invalid -format {other:?}: must be text or json"))),
+    }
+}
+
+/// Prints a result as text or as JSON.
+fn show(
+    session: &mut Context<'_, '_>,
+    result: &(impl serde::Serialize + ToString),
+    is_json: bool,
+) -> Result<(), Failure> {
+    match is_json {
+        true => session
+            .io
+            .say_json(serde_json::to_string_pretty(result).map_err(|e| Failure::new(e.to_string()))?),
+        false => session.io.say(result.to_string()),
+    }
+    Ok(())
+}
 
 /// Runs `work` on a new runtime, passing it the `Tasks` that owns its connections.
 fn in_runtime<T>(work: impl AsyncFnOnce(runtime::Tasks) -> Result<T, Failure>) -> Result<T, Failure> {
