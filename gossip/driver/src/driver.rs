@@ -1,9 +1,9 @@
 //! State shared by a pool's tasks.
 
 use crate::{
-    DriverConfig, ExchangeError, Participation, Pool, SaveKeysError, SharedPort,
+    DriverConfig, ExchangeError, Participation, Pool, SaveKeysError, SharedPort, Strangers,
     files::{self, Former, Snapshot},
-    stream,
+    stream, synthetic,
 };
 use futures_util::FutureExt as _;
 use gossip::{
@@ -94,6 +94,7 @@ pub(crate) struct Driver {
     resync: AtomicBool,
     /// Why the last join failed, if it did.
     pub(crate) join_failure: Mutex<Option<String>>,
+    pub(crate) strangers: Mutex<Strangers>,
     packets: mpsc::Sender<(SocketAddr, Vec<u8>)>,
     pub(crate) streams_in: Semaphore,
     streams_out: Semaphore,
@@ -167,6 +168,7 @@ impl Driver {
             user_events,
             resync: AtomicBool::new(false),
             join_failure: Mutex::default(),
+            strangers: Mutex::default(),
             packets,
             streams_in: Semaphore::new(STREAMS_IN_MAX),
             streams_out: Semaphore::new(STREAMS_OUT_MAX),
@@ -259,11 +261,15 @@ impl Driver {
                     }
                 }
                 Output::Refused(refusal) => self.log_refusal(&mut state, &refusal),
-                Output::UdpBlocked(member) => tracing::warn!(
-                    cluster = self.config.pool.as_str(),
-                    %member,
-                    "a member answers probes over TCP but not over UDP; allow UDP on the gossip port in both directions"
-                ),
+                Output::UdpBlocked(addr) => {
+                    if let Some(member) = synthetic::udp_peer(&self.config.name, &self.members(), addr) {
+                        tracing::warn!(
+                            cluster = self.config.pool.as_str(),
+                            %member,
+                            "a member answers probes over TCP but not over UDP; allow UDP on the gossip port in both directions"
+                        );
+                    }
+                }
                 Output::Sync { to } => self.spawn_sync(to),
                 Output::Ping { id, number } => self.spawn_ping(id, number),
                 Output::Left => {
@@ -297,6 +303,7 @@ impl Driver {
 
     fn log_refusal(&self, state: &mut State, refusal: &Refusal) {
         state.core.counters_mut().clusters_refused += 1;
+        self.strangers.lock().other_cluster = Some(refusal.addr.ip());
         if self.now() >= state.next_refusal_log {
             state.next_refusal_log = self.now() + REFUSAL_LOG_INTERVAL;
             tracing::error!(cluster = self.config.pool.as_str(), "refused to merge gossip pools: {refusal}");

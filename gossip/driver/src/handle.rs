@@ -26,6 +26,15 @@ use types::{
 /// User events that wait for the agent.
 const USER_EVENTS_MAX: usize = 1024;
 
+/// The last sender that a pool has refused, for each reason.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Strangers {
+    /// It lacks the pool's keys, or disagrees on whether to encrypt.
+    pub other_key: Option<std::net::IpAddr>,
+    /// It belongs to another cluster.
+    pub other_cluster: Option<std::net::IpAddr>,
+}
+
 /// A running pool. Cloning shares it; it ends with the shutdown signal of the tasks it was started with.
 #[derive(Clone)]
 pub struct GossipHandle {
@@ -219,6 +228,10 @@ impl GossipHandle {
     /// The first reason why the last [`Self::join`] failed, if it did.
     pub fn join_failure(&self) -> Option<String> {
         self.driver.join_failure.lock().clone()
+    }
+    /// The last senders that were refused.
+    pub fn strangers(&self) -> Strangers {
+        *self.driver.strangers.lock()
     }
     /// Joins and tries again until one target works. Cancel safe.
     ///

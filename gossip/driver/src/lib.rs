@@ -18,6 +18,7 @@ mod net_error;
 mod retry;
 mod shared_port;
 mod stream;
+mod synthetic;
 mod target;
 mod tasks;
 
@@ -29,7 +30,7 @@ pub use error::{
 pub use gossip::{
     CLONE_TAG, Counters, EventTooLarge, Key, KeyError, Keyring, MemberError, MemberEvent, Timing, UserEvent,
 };
-pub use handle::GossipHandle;
+pub use handle::{GossipHandle, Strangers};
 pub use keyring::{KeyringError, KeyringOp, KeyringResponse};
 pub use retry::{RetryJoin, RetryJoinError, Try};
 pub use shared_port::SharedPort;

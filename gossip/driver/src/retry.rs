@@ -3,7 +3,7 @@
 use crate::{
     JoinError, Pool,
     driver::{Driver, Occasion, SyncError},
-    target,
+    synthetic, target,
 };
 use futures_util::{StreamExt as _, stream};
 use runtime::Shutdown;
@@ -89,7 +89,7 @@ pub(crate) async fn join(
                 if let SyncError::OtherCluster(refusal) = &why {
                     driver.refused(refusal);
                 }
-                failures.push(format!("Failed to join {}: {why}", name.unwrap_or_else(|| to.to_string())));
+                failures.push(synthetic::join_failure(name.as_deref(), to, &why.to_string()));
             }
         }
     }
@@ -115,9 +115,10 @@ impl RetryJoin {
         join: impl Fn(Try) -> F,
     ) -> Result<usize, RetryJoinError> {
         let cluster = pool.as_str();
+        let targets = Vec::from_iter(self.targets.iter().map(|text| synthetic::target(text)));
         let mut attempt = 0_u32;
         loop {
-            tracing::info!(cluster, targets = ?self.targets, "Retry join is attempting to join");
+            tracing::info!(cluster, ?targets, "Retry join is attempting to join");
             match join(Try::Attempt).await {
                 Ok(num_agents) => {
                     tracing::info!(cluster, num_agents, "Join cluster completed. Synced with initial agents");

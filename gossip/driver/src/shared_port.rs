@@ -4,7 +4,7 @@ use crate::{
     ExchangeError, StartError,
     driver::{Driver, STREAM_LIMIT},
 };
-use gossip::PoolId;
+use gossip::{OpenError, PoolId};
 use parking_lot::RwLock;
 use runtime::{Datagram, Listener, Net, Shutdown, Stream, Tasks};
 use std::{
@@ -132,7 +132,14 @@ impl SharedPort {
                 Ok((n, from)) if self.allows(from) => {
                     let (id, packet) = PoolId::split(&buf[..n]);
                     match self.pool(id) {
-                        Some(pool) => pool.with_core(|core, now| core.handle_datagram(now, from, packet)),
+                        Some(pool) => pool.with_core(|core, now| {
+                            let unopened = |all: &gossip::Counters| all.dropped_no_key + all.dropped_mode;
+                            let before = unopened(core.counters());
+                            core.handle_datagram(now, from, packet);
+                            if unopened(core.counters()) > before {
+                                pool.strangers.lock().other_key = Some(from.ip());
+                            }
+                        }),
                         None => self.count(|c| c.dropped_malformed += 1),
                     }
                 }
@@ -173,7 +180,8 @@ impl SharedPort {
             let port = self.clone();
             tasks.spawn_cancellable("gossip stream", async move {
                 // On shutdown or timeout, the partly served stream is dropped, which closes it.
-                let served = timeout_at(Instant::now() + STREAM_LIMIT, port.serve(&mut *stream, slot)).await;
+                let served =
+                    timeout_at(Instant::now() + STREAM_LIMIT, port.serve(&mut *stream, from, slot)).await;
                 match served {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => tracing::warn!(%from, %error, "gossip stream refused"),
@@ -186,6 +194,7 @@ impl SharedPort {
     async fn serve(
         &self,
         stream: &mut dyn Stream,
+        from: SocketAddr,
         unrouted: OwnedSemaphorePermit,
     ) -> Result<(), ExchangeError> {
         let (id, header) = read_head(stream).await.map_err(ExchangeError::Read)?;
@@ -200,7 +209,12 @@ impl SharedPort {
             pool.with_core(|core, _| core.counters_mut().dropped_full += 1);
             return Ok(());
         };
-        pool.serve(stream, header).await
+        let served = pool.serve(stream, header).await;
+        if let Err(ExchangeError::Open(OpenError::NoKey | OpenError::Unexpected | OpenError::Plain)) = served
+        {
+            pool.strangers.lock().other_key = Some(from.ip());
+        }
+        served
     }
 }
 
