@@ -126,9 +126,12 @@ fn report_expiry(base: &Base, warnings: &mut Warnings) {
     }
 }
 
-/// On the leader, sets `mesh.active-root-ca.expiry` and `mesh.active-signing-ca.expiry` to the seconds until those CAs expire.
+/// On the leader, sets `mesh.active-root-ca.expiry` and `mesh.active-signing-ca.expiry` to the seconds until those CAs expire. Other
+/// servers have no value, so that a former leader does not keep its last one.
 fn report_ca_expiry(base: &Base, server: &Server) {
+    const NAMES: [&str; 2] = ["mesh.active-root-ca.expiry", "mesh.active-signing-ca.expiry"];
     if !server.consensus.leadership().is_leader {
+        NAMES.iter().for_each(|name| base.metrics.gauge(name, &[]).set(f64::NAN));
         return;
     }
     let store = server.hub.load();
@@ -136,7 +139,7 @@ fn report_ca_expiry(base: &Base, server: &Server) {
     let now = i64::try_from(base.world.clock.unix_ms() / 1000).unwrap_or(i64::MAX);
     let signing = connect_ca::CertFacts::read_pem(&state.root_pem).ok().map(|facts| facts.not_after);
     let root = roots.iter().find(|r| r.active).map(|r| r.not_after);
-    for (name, end) in [("mesh.active-root-ca.expiry", root), ("mesh.active-signing-ca.expiry", signing)] {
+    for (name, end) in NAMES.into_iter().zip([root, signing]) {
         if let Some(end) = end {
             base.metrics.gauge(name, &[]).set((end - now) as f64);
         }

@@ -14,6 +14,7 @@ pub(crate) mod state;
 
 use crate::agent::Agent;
 use diagnosis::{Answer, Datacenter, Finding, Kind, Observation, Report, tag};
+use state::Found;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
@@ -25,6 +26,8 @@ use types::{Str, format, member::MemberStatus};
 const PERIOD: Duration = Duration::from_secs(5);
 /// The leader examines its datacenter once in this many periods. Counters are compared over as many.
 const PERIODS: usize = 3;
+/// It checks the config entries in one of this many examinations.
+const EXAMINATIONS_PER_CHECK: usize = 4;
 /// The first format whose agents hide the gossip tag from API clients.
 const TAG_FORMAT: u8 = 6;
 
@@ -34,17 +37,22 @@ fn is_older(member: &types::member::Member) -> bool {
 }
 
 /// What this agent's state shows without asking anybody.
-async fn findings(agent: &Agent) -> Vec<Finding> {
-    let mut found = [own::findings(agent), proxies::findings(agent), members::findings(agent)].concat();
-    found.extend(leader::findings(agent).await);
-    agent.doctor.tracker.lock().update(&mut found, agent.doctor.uptime_s());
+async fn findings(agent: &Agent) -> Found {
+    let findings = [own::findings(agent), proxies::findings(agent), members::findings(agent)].concat();
+    let mut found = Found { findings, unknown: agent.doctor.host.lock().unknown.clone() };
+    leader::add_findings(agent, &mut found).await;
+    agent.doctor.tracker.lock().update(&mut found.findings, agent.doctor.uptime_s());
     found
 }
 
-/// Starts the task that keeps the ages, the gossip tag and the metric current.
+/// Starts the task that makes observations, and the one that keeps the ages, the gossip tag and the metric current.
 pub(crate) fn start(agent: &Arc<Agent>) {
     let weak = Arc::downgrade(agent);
     agent.service.set_observer(weak.clone());
+    agent
+        .base
+        .tasks
+        .spawn_cancellable("observations", observe::run(weak.clone(), agent.doctor.wanted.clone()));
     agent.base.tasks.spawn_cancellable("doctor", run(weak));
 }
 
@@ -54,45 +62,62 @@ async fn run(agent: Weak<Agent>) {
         ["warning", "critical"].map(|severity| (Str::new_static(Kind::Other.into()), severity)),
     );
     let mut host = host::Meter::default();
-    for period in (0..PERIODS).cycle() {
+    let (mut periods_led, mut config_problems) = (0, Vec::new());
+    if let Some(agent) = agent.upgrade() {
+        host.update(&agent).await;
+    }
+    loop {
         sleep(PERIOD).await;
         let Some(agent) = agent.upgrade() else { return };
-        let measured = host.measure(&agent).await;
-        *agent.doctor.host.lock() = measured;
-        let mut own = findings(&agent).await;
+        host.update(&agent).await;
+        let mut own = findings(&agent).await.findings;
         own::start_period(&agent);
         let config = agent.base.config.load_full();
         let is_own = |one: &Finding| one.node == config.node.name.0 && one.datacenter.is_empty();
         own.retain(is_own);
+        *agent.doctor.public.lock() = own.iter().filter_map(public).collect();
         publish(&agent, &own).await;
-        let datacenter = match agent.raft().is_some_and(|raft| raft.status_now().is_leader()) {
-            true if period + 1 < PERIODS => continue,
-            true => examine::as_leader(&agent).await,
-            false => {
-                let result = Ok(Observation { findings: own, ..Observation::default() });
-                Datacenter {
-                    name: Str::default(),
-                    answers: vec![Answer { result, sent_ms: 0, received_ms: 0 }],
-                }
+        if agent.raft().is_some_and(|raft| raft.status_now().is_leader()) {
+            if periods_led % (PERIODS * EXAMINATIONS_PER_CHECK) == 0 {
+                config_problems = leader::config_problems(&agent).await.unwrap_or(config_problems);
             }
-        };
-        export(&agent, &Report::new(&[datacenter], Vec::new(), Vec::new()), &mut exported);
+            if periods_led % PERIODS == 0 {
+                let examined = [examine::as_leader(&agent).await];
+                export(&agent, &Report::new(&examined, config_problems.clone(), Vec::new()), &mut exported);
+            }
+            periods_led += 1;
+        } else {
+            (periods_led, config_problems) = (0, Vec::new());
+            let result = Ok(Observation { findings: own, ..Observation::default() });
+            let answers = vec![Answer { result, sent_ms: 0, received_ms: 0 }];
+            let examined = [Datacenter { name: Str::default(), answers }];
+            export(&agent, &Report::new(&examined, Vec::new(), Vec::new()), &mut exported);
+        }
     }
+}
+
+/// The part of a finding that `/v1/status/leader` and `/v1/status/peers` show without a token.
+fn public(finding: &Finding) -> Option<Finding> {
+    let evidence = "The agent's log and its recovery token show more.";
+    matches!(finding.kind, Kind::BootstrapWaiting | Kind::NoLeader | Kind::NotJoined)
+        .then(|| Finding { age_s: finding.age_s, ..Finding::new(finding.kind, "", evidence) })
 }
 
 /// Puts the findings about this agent that have lasted for a period into its gossip tag.
 async fn publish(agent: &Agent, own: &[Finding]) {
     let (pool, members) = (agent.gossip.members.pool(), agent.gossip.members.local());
-    let alive = || members.iter().filter(|member| member.status == MemberStatus::Alive);
-    // Without servers, all agents would report the same effects at once.
-    if !alive().any(|member| member.server().is_some()) {
-        return;
-    }
-    let is_news =
-        |one: &&Finding| one.age_s > 0 && !matches!(one.kind, Kind::NoLeader | Kind::BootstrapWaiting);
+    let current = Str::new(pool.local_member().tag(tag::NAME));
+    // Without servers, all agents would report the same effects at once, so findings only end.
+    let has_server = members.iter().any(|one| one.status == MemberStatus::Alive && one.server().is_some());
+    let told = BTreeSet::from_iter(tag::decode(&current, "", "").map(|one| one.kind));
+    let is_news = |one: &&Finding| {
+        one.age_s > 0
+            && !matches!(one.kind, Kind::NoLeader | Kind::BootstrapWaiting)
+            && (has_server || told.contains(&one.kind))
+    };
     let is_detailed = !members.iter().any(is_older);
     let lasting = Vec::from_iter(own.iter().filter(is_news).cloned());
-    let text = tag::encode(&lasting, is_detailed, pool.local_member().tag(tag::NAME));
+    let text = tag::encode(&lasting, is_detailed, &current);
     membership::set_tags(&pool, &[(tag::NAME, text)]).await;
 }
 

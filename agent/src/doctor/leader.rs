@@ -1,17 +1,18 @@
 //! Findings that only the leader makes: about its followers, the CA, peers and the catalog.
 
-use super::own::has_leader;
+use super::{own::has_leader, state::Found};
 use crate::{agent::Agent, autopilot, server::Server};
 use catalog::Store;
 use diagnosis::{Finding, Kind, span};
 use std::collections::BTreeSet;
+use tokio::time::timeout;
 use types::{
     Tenancy,
     external::{ExternalQuery, ExternalRows},
     member::MemberStatus,
     peering::{PeeringAnswer, PeeringOp, PeeringRequest, PeeringState},
     query::{Query, QueryResult},
-    record::ServiceKind,
+    record::{SERF_HEALTH, ServiceKind},
 };
 
 /// A CA expires soon once it has this many seconds left, and less than a fifth of its lifetime.
@@ -36,22 +37,54 @@ fn partitions(store: &Store) -> Vec<std::sync::Arc<types::record::Partition>> {
     }
 }
 
-pub(super) async fn findings(agent: &Agent) -> Vec<Finding> {
-    let Some(server) = leading(agent) else { return Vec::new() };
+/// Runs a scan of the catalog beside the runtime's workers, which a simulated agent cannot.
+async fn scan(agent: &Agent, subject: &str, find: fn(&Store) -> Vec<Finding>, found: &mut Found) {
+    let Some(server) = leading(agent) else { return };
     let store = Store::clone(&server.hub.load());
-    let below = store.below_minimum(None).into_iter().map(|one| {
+    let scanned = match agent.base.world.control {
+        Some(_) => tokio::task::spawn_blocking(move || find(&store)).await,
+        None => Ok(find(&store)),
+    };
+    match scanned {
+        Ok(findings) => found.findings.extend(findings),
+        Err(error) => found.unknown.push((subject.to_owned(), error.to_string())),
+    }
+}
+
+pub(super) async fn add_findings(agent: &Agent, found: &mut Found) {
+    let Some(server) = leading(agent) else { return };
+    let store = Store::clone(&server.hub.load());
+    found.findings.extend([of_servers(agent, server), of_ca(agent, &store)].concat());
+    scan(agent, "gateways and services", |store| [of_gateways(store), below_minimum(store)].concat(), found)
+        .await;
+    add_peers(agent, &store, found).await;
+}
+
+/// Adds the nodes whose checks nobody runs. This visits every node, so it is not done in each period.
+pub(super) async fn add_unchecked(agent: &Agent, found: &mut Found) {
+    scan(agent, "external nodes", unchecked, found).await;
+    if !agent.base.config.load().gossip.unknown_node_grace_period.is_zero() {
+        scan(agent, "restored nodes", awaited, found).await;
+    }
+}
+
+/// The problems of `config check`, unless the check fails.
+pub(super) async fn config_problems(agent: &Agent) -> Option<Vec<Finding>> {
+    let query = Box::new(Query::ConfigEntries { tenancy: Tenancy::default(), kind: None });
+    let all = Query::AllNamespaces { partition: Tenancy::default().partition().into(), query };
+    if matches!(read(&leading(agent)?.hub.load(), &all), QueryResult::ConfigEntries(rows) if rows.is_empty())
+    {
+        return Some(Vec::new());
+    }
+    agent.http.get()?.server.config_findings(agent.service.server_token()).await
+}
+
+fn below_minimum(store: &Store) -> Vec<Finding> {
+    Vec::from_iter(store.below_minimum(None).into_iter().map(|one| {
         let evidence =
             format!("{} has {} healthy instances of {}.", one.service, one.share.healthy, one.share.counted);
         Finding::new(Kind::BelowMinimum, "", evidence).about(&one.tenancy, &one.service)
-    });
-    [
-        of_servers(agent, server),
-        of_ca(agent, &store),
-        of_gateways(&store),
-        below.collect(),
-        of_peers(agent, &store).await,
-    ]
-    .concat()
+    }))
 }
 
 fn of_servers(agent: &Agent, server: &Server) -> Vec<Finding> {
@@ -140,11 +173,15 @@ fn of_gateways(store: &Store) -> Vec<Finding> {
     found
 }
 
-async fn of_peers(agent: &Agent, store: &Store) -> Vec<Finding> {
-    let (Some(peerings), mut found) = (&agent.peerings, Vec::new()) else { return Vec::new() };
+async fn add_peers(agent: &Agent, store: &Store, found: &mut Found) {
+    let Some(peerings) = &agent.peerings else { return };
     for partition in BTreeSet::from_iter(store.peerings().map(|peering| peering.partition.clone())) {
         let request = PeeringRequest { partition: partition.clone(), op: PeeringOp::Streams };
-        let Ok(PeeringAnswer::Streams(streams)) = peerings.handle(request).await else { continue };
+        let answer = timeout(rpc::PROBE_TIMEOUT, peerings.handle(request)).await;
+        let Ok(Ok(PeeringAnswer::Streams(streams))) = answer else {
+            found.unknown.push(("peers".to_owned(), "the leader cannot list its streams".to_owned()));
+            return;
+        };
         let is_open =
             |state| matches!(state, PeeringState::Active | PeeringState::Pending | PeeringState::Deleting);
         for stream in streams.iter().filter(|stream| !is_open(stream.state) || stream.last_error.is_some()) {
@@ -156,19 +193,16 @@ async fn of_peers(agent: &Agent, store: &Store) -> Vec<Finding> {
                 "",
                 format!("{} is {}{error}", peering.name, stream.state.as_str()),
             );
-            found.push(finding.about(&Tenancy::new(&partition, ""), "").keyed(&peering.name));
+            found.findings.push(finding.about(&Tenancy::new(&partition, ""), "").keyed(&peering.name));
         }
     }
-    found
 }
 
-/// The external nodes whose checks nobody runs. This visits every node, so it is not done in each period.
-pub(super) fn unchecked(agent: &Agent) -> Vec<Finding> {
-    let Some(server) = leading(agent) else { return Vec::new() };
-    let (store, mut found) = (server.hub.load(), Vec::new());
-    for partition in partitions(&store) {
+fn unchecked(store: &Store) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for partition in partitions(store) {
         let query = Query::External(ExternalQuery::Unmarked { partition: partition.name.clone() });
-        let QueryResult::External(ExternalRows::Unmarked(nodes)) = read(&store, &query) else { continue };
+        let QueryResult::External(ExternalRows::Unmarked(nodes)) = read(store, &query) else { continue };
         let unmarked = |node: &types::NodeName| {
             Finding::new(
                 Kind::UncheckedNodes,
@@ -179,11 +213,28 @@ pub(super) fn unchecked(agent: &Agent) -> Vec<Finding> {
         found.extend(nodes.iter().map(|node| unmarked(node).about(&Tenancy::new(&partition.name, ""), "")));
     }
     if let QueryResult::External(ExternalRows::Partitions(rows)) =
-        read(&store, &Query::External(ExternalQuery::Partitions { count_checks: false }))
+        read(store, &Query::External(ExternalQuery::Partitions { count_checks: false }))
     {
         found.extend(rows.iter().filter(|row| row.has_stale_results).map(|row| {
             let evidence = format!("No checker is left in the partition {}.", row.partition);
             Finding::new(Kind::UncheckedNodes, "", evidence).about(&Tenancy::new(&row.partition, ""), "")
+        }));
+    }
+    found
+}
+
+fn awaited(store: &Store) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for partition in partitions(store) {
+        let tenancy = Tenancy::new(&partition.name, "");
+        let query =
+            Query::ChecksInState { tenancy, peer: types::PeerName::default(), state: "passing".into() };
+        let QueryResult::Checks(checks) = read(store, &query) else { continue };
+        let marked = checks
+            .iter()
+            .filter(|one| one.check_id.as_str() == SERF_HEALTH && api::awaited::is_output(&one.output));
+        found.extend(marked.map(|one| {
+            Finding::new(Kind::NodeAwaited, &one.node, one.output.as_str()).about(&one.tenancy, "")
         }));
     }
     found

@@ -41,6 +41,13 @@ pub(super) fn findings(agent: &Agent) -> Vec<Finding> {
     found
 }
 
+/// The other datacenters that this server reaches.
+pub(super) fn reached(agent: &Agent) -> Vec<types::Str> {
+    let Some(server) = &agent.server else { return Vec::new() };
+    let view = federation_view::view(&agent.base, &agent.gossip, server, &agent.doctor.datacenters);
+    view.datacenters.iter().filter(|one| one.reachable).map(|one| one.name.clone()).collect()
+}
+
 fn of_federation(agent: &Agent) -> Vec<Finding> {
     let Some(server) = &agent.server else { return Vec::new() };
     let view = federation_view::view(&agent.base, &agent.gossip, server, &agent.doctor.datacenters);

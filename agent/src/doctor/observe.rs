@@ -1,18 +1,31 @@
 //! Makes this agent's observation, with only what its reader may see.
 
-use super::{findings, is_older, leader, own};
+use super::{findings, is_older, leader, members, own};
 use crate::agent::Agent;
 use acl::{Caller, Level, Permission, Resource};
 use diagnosis::{Finding, Kind, Observation, Probe, Protocol};
-use futures_util::future::{join, join_all};
+use futures_util::{
+    FutureExt as _,
+    future::{join, join_all},
+};
 use rpc::{Consensus as _, PROBE_TIMEOUT};
 use runtime::BoxFuture;
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
-use tokio::time::{Instant, timeout};
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
 use types::{Str, Tenancy, member::MemberStatus};
 
 /// An observation is shared for this long.
 const SHARED_FOR: Duration = Duration::from_millis(250);
+/// How long a reader waits for one. That leaves time for the probes, and ends before the RPC that asks for it.
+const TIMEOUT: Duration = Duration::from_millis(3500);
 
 /// The servers that should run, with their RPC address and, if gossip knows them, their gossip address.
 pub(super) fn servers(agent: &Agent) -> BTreeMap<Str, (SocketAddr, Option<SocketAddr>)> {
@@ -53,12 +66,30 @@ async fn probe(agent: &Agent, server: Str, (rpc, gossip): (SocketAddr, Option<So
     [made(Protocol::Rpc, rpc, error.map(String::from))].into_iter().chain(peeked).collect()
 }
 
-/// This agent's whole observation.
-pub(super) async fn whole(agent: &Agent) -> Observation {
-    let mut shared = agent.doctor.observed.lock().await;
-    if let Some((_, seen)) = shared.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
-        return Observation { now_ms: agent.base.world.clock.unix_ms(), ..seen.clone() };
+/// Makes the observations, one at a time. A reader that goes away neither ends nor restarts the probes.
+pub(super) async fn run(agent: Weak<Agent>, wanted: Arc<Notify>) {
+    loop {
+        wanted.notified().await;
+        let Some(agent) = agent.upgrade() else { return };
+        let seen = make(&agent).await;
+        let _answered_too = wanted.notified().now_or_never();
+        agent.doctor.observed.send_replace(Some((Instant::now(), seen)));
     }
+}
+
+/// This agent's whole observation.
+pub(super) async fn whole(agent: &Agent) -> Result<Observation, String> {
+    let mut observed = agent.doctor.observed.subscribe();
+    if observed.borrow_and_update().as_ref().is_none_or(|(at, _)| at.elapsed() >= SHARED_FOR) {
+        agent.doctor.wanted.notify_one();
+        let late = |_elapsed| "an agent has not examined itself in time".to_owned();
+        let _never_closed = timeout(TIMEOUT, observed.changed()).await.map_err(late)?;
+    }
+    let (_, seen) = observed.borrow().clone().ok_or("an agent has not examined itself")?;
+    Ok(Observation { now_ms: agent.base.world.clock.unix_ms(), ..seen })
+}
+
+async fn make(agent: &Agent) -> Observation {
     let node = agent.base.config.load().node.name.0.clone();
     let others = servers(agent).into_iter().filter(|(name, _)| agent.server.is_none() || *name != node);
     let (probes, dns) =
@@ -66,12 +97,15 @@ pub(super) async fn whole(agent: &Agent) -> Observation {
             .await;
     let mut probes = probes.concat();
     agent.doctor.tracker.lock().update_probes(&mut probes, agent.doctor.uptime_s());
-    let mut findings = findings(agent).await;
+    let mut found = findings(agent).await;
     // A proxy lacks the current configuration for a moment after each change.
-    findings.retain(|one| one.kind != Kind::ProxyStale || one.age_s > 0);
-    findings.extend(leader::unchecked(agent).into_iter().chain(dns));
-    let has_older = agent.gossip.members.all().iter().any(is_older);
-    let seen = Observation {
+    found.findings.retain(|one| one.kind != Kind::ProxyStale || one.age_s > 0);
+    found.findings.extend(dns);
+    leader::add_unchecked(agent, &mut found).await;
+    if agent.gossip.members.all().iter().any(is_older) {
+        found.unknown.push(("agents older than 0.4.0".to_owned(), "they report nothing".to_owned()));
+    }
+    Observation {
         node,
         is_server: agent.server.is_some(),
         has_leader: agent.server.as_ref().is_some_and(own::has_leader),
@@ -87,28 +121,39 @@ pub(super) async fn whole(agent: &Agent) -> Observation {
             .count(),
         backup_age_s: agent.service.backup_age_s(),
         probes,
-        findings,
-        unknown: Vec::from_iter(
-            has_older.then(|| ("agents older than 0.4.0".to_owned(), "they report nothing".to_owned())),
-        ),
-    };
-    *shared = Some((Instant::now(), seen.clone()));
-    seen
+        reaches: members::reached(agent),
+        findings: found.findings,
+        totals: Vec::new(),
+        unknown: found.unknown,
+    }
 }
 
 pub(super) fn is_operator(reader: &Caller) -> bool {
     reader.rights.has(&Permission::of(Resource::Operator, Level::Read))
 }
 
+/// Whether `reader` may see this agent's observation.
+pub(super) fn may_observe(agent: &Agent, reader: &Caller) -> bool {
+    let node = &agent.base.config.load().node;
+    let may = |resource| reader.may(resource, Level::Read, &node.tenancy.node_scope(), &node.name);
+    may(Resource::Agent) || is_operator(reader) && (agent.server.is_some() || may(Resource::Node))
+}
+
+/// This agent's observation for `reader`. One who may not see it starts no probe.
+pub(super) async fn for_reader(agent: &Agent, reader: &Caller) -> Result<Observation, String> {
+    if !may_observe(agent, reader) {
+        return Err("the token lacks operator:read or agent:read".to_owned());
+    }
+    let mut seen = restrict(agent, whole(agent).await?, reader);
+    seen.shorten();
+    Ok(seen)
+}
+
 /// Removes what `reader` may not see. Without `operator:read`, that is all but this agent itself and the state of readable members.
-pub(super) fn restrict(agent: &Agent, mut seen: Observation, reader: &Caller) -> Option<Observation> {
+fn restrict(agent: &Agent, mut seen: Observation, reader: &Caller) -> Observation {
     let may = |resource, tenancy: &Tenancy, name: &str| reader.may(resource, Level::Read, tenancy, name);
     let (is_operator, servers) = (is_operator(reader), servers(agent));
     let tenancy = agent.base.config.load().node.tenancy.node_scope();
-    let reads_agent = may(Resource::Agent, &tenancy, &seen.node);
-    if !(reads_agent || is_operator && (seen.is_server || may(Resource::Node, &tenancy, &seen.node))) {
-        return None;
-    }
     let is_visible = |one: &Finding| {
         let reads_node = may(Resource::Node, &one.tenancy.node_scope(), &one.node);
         let is_server = servers.contains_key(&one.node) && one.tenancy.node_scope().is_default();
@@ -140,17 +185,21 @@ pub(super) fn restrict(agent: &Agent, mut seen: Observation, reader: &Caller) ->
         seen.unknown.push(("some findings".to_owned(), needs.to_owned()));
     }
     seen.findings = visible;
+    // The further findings that one stands for are about other services.
+    let counts_others =
+        |one: &&mut Finding| !one.service.is_empty() && !may(Resource::Service, &one.tenancy, "");
+    seen.findings.iter_mut().filter(counts_others).for_each(|one| one.more = 0);
     if !is_operator {
         seen.probes.retain(|probe| may(Resource::Node, &Tenancy::default(), &probe.server));
-        (seen.agents, seen.backup_age_s) = (0, None);
+        (seen.agents, seen.backup_age_s, seen.reaches) = (0, None, Vec::new());
     }
-    Some(seen)
+    seen
 }
 
 impl rpc::Observer for Agent {
     fn observe<'a>(&'a self, reader: &'a Caller) -> BoxFuture<'a, Str> {
         Box::pin(async move {
-            let seen = restrict(self, whole(self).await, reader);
+            let seen = for_reader(self, reader).await;
             serde_json::to_string(&seen).unwrap_or_default().into()
         })
     }

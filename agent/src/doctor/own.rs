@@ -51,7 +51,7 @@ pub(super) fn findings(agent: &Agent) -> Vec<Finding> {
     {
         problems.push((Kind::ReplicationTokenMissing, "acl.tokens.replication is not set.".to_owned()));
     }
-    let mut found = agent.doctor.host.lock().clone();
+    let mut found = agent.doctor.host.lock().findings.clone();
     let (sync, denied) = of_sync(agent);
     found.extend(
         problems
@@ -121,7 +121,10 @@ fn of_counters(agent: &Agent) -> Vec<(Kind, String)> {
     let before = agent.doctor.counters.lock().front().copied().unwrap_or_default();
     let now = counters(agent);
     let grown = |of: fn(&gossip::Counters) -> u64| of(&now.gossip).saturating_sub(of(&before.gossip));
-    let mut found = Vec::new();
+    let (mut found, strangers) = (Vec::new(), agent.gossip.members.pool().strangers());
+    let last = |sender: Option<std::net::IpAddr>| {
+        sender.map(|ip| format!(", the last from {ip}")).unwrap_or_default()
+    };
     if grown(|c| c.probes_tcp_only) >= TCP_ONLY_MIN && grown(|c| c.probes_udp) == 0 {
         let port = agent.gossip.members.pool().local_addr().port();
         let evidence = match grown(|c| c.packets_in) {
@@ -131,10 +134,16 @@ fn of_counters(agent: &Agent) -> Vec<(Kind, String)> {
         found.push((Kind::UdpBlocked, evidence));
     }
     if let dropped @ 1.. = grown(|c| c.dropped_no_key + c.dropped_mode) {
-        found.push((Kind::GossipKeyMismatch, format!("It has dropped {dropped} packets recently.")));
+        found.push((
+            Kind::GossipKeyMismatch,
+            format!("It has dropped {dropped} packets recently{}.", last(strangers.other_key)),
+        ));
     }
     if let refused @ 1.. = grown(|c| c.clusters_refused) {
-        found.push((Kind::ForeignCluster, format!("Recent refusals: {refused}.")));
+        found.push((
+            Kind::ForeignCluster,
+            format!("It has refused {refused} exchanges recently{}.", last(strangers.other_cluster)),
+        ));
     }
     if let refused @ 1.. = now.refused.saturating_sub(before.refused) {
         let top = agent.service.governor().top();

@@ -3,7 +3,7 @@
 use crate::agent::Agent;
 use checks::Key;
 use diagnosis::{Finding, Kind};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn findings(agent: &Agent) -> Vec<Finding> {
     let node = agent.base.config.load().node.name.clone();
@@ -26,15 +26,19 @@ pub(super) fn findings(agent: &Agent) -> Vec<Finding> {
     let mut known = agent.doctor.proxies.lock();
     known.extend(now.iter().cloned());
     known.retain(|(tenancy, id)| agent.local.service(&Key::new(tenancy, id)).is_some());
-    for (tenancy, id) in known.difference(&now) {
-        let checks = agent.local.checks_in(tenancy);
-        let mut own = checks.values().filter(|check| check.service_id.as_str() == id.as_str()).peekable();
-        if let Some(service) = own.peek().map(|check| check.service_name.clone())
-            && own.all(|check| check.status == "passing")
-        {
-            let evidence = format!("{id} passes its checks, but is no longer connected to its agent.");
-            found.push(Finding::new(Kind::ProxyStale, &node, evidence).about(tenancy, &service).keyed(id));
+    let lost = BTreeSet::from_iter(known.difference(&now).cloned());
+    let mut health = BTreeMap::new();
+    for tenancy in BTreeSet::from_iter(lost.iter().map(|(tenancy, _)| tenancy)) {
+        for check in agent.local.checks_in(tenancy).values() {
+            if let Some(proxy) = lost.get(&(tenancy.clone(), check.service_id.0.clone())) {
+                let (_, passes) = health.entry(proxy).or_insert((check.service_name.clone(), true));
+                *passes &= check.status == "passing";
+            }
         }
+    }
+    for ((tenancy, id), (service, _)) in health.into_iter().filter(|(_, (_, passes))| *passes) {
+        let evidence = format!("{id} passes its checks, but is no longer connected to its agent.");
+        found.push(Finding::new(Kind::ProxyStale, &node, evidence).about(tenancy, &service).keyed(id));
     }
     found
 }

@@ -8,7 +8,10 @@ use std::{
     collections::{BTreeSet, VecDeque},
     sync::Arc,
 };
-use tokio::time::Instant;
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 use types::{Str, Tenancy};
 
 /// The counters whose growth shows a problem.
@@ -16,6 +19,14 @@ use types::{Str, Tenancy};
 pub(super) struct Counters {
     pub(super) gossip: gossip::Counters,
     pub(super) refused: u64,
+}
+
+/// The result of a part of an examination.
+#[derive(Clone, Default)]
+pub(super) struct Found {
+    pub(super) findings: Vec<Finding>,
+    /// What could not be examined, and why.
+    pub(super) unknown: Vec<(String, String)>,
 }
 
 pub(crate) struct Doctor {
@@ -26,11 +37,15 @@ pub(crate) struct Doctor {
     pub(super) tracker: Mutex<Tracker>,
     /// The counters at the start of the last periods.
     pub(super) counters: Mutex<VecDeque<Counters>>,
-    pub(super) host: Mutex<Vec<Finding>>,
+    pub(super) host: Mutex<Found>,
+    /// What anybody may know while no server can check a token, as of the last period.
+    pub(super) public: Mutex<Vec<Finding>>,
     /// The registered proxies that have been connected.
     pub(super) proxies: Mutex<BTreeSet<(Tenancy, Str)>>,
-    /// Concurrent examinations share one observation.
-    pub(super) observed: tokio::sync::Mutex<Option<(Instant, Observation)>>,
+    /// Asks the task that makes observations for a new one.
+    pub(super) wanted: Arc<Notify>,
+    /// The last observation, which concurrent examinations share.
+    pub(super) observed: watch::Sender<Option<(Instant, Observation)>>,
 }
 
 impl Doctor {
@@ -47,8 +62,10 @@ impl Doctor {
             tracker: Mutex::default(),
             counters: Mutex::default(),
             host: Mutex::default(),
+            public: Mutex::default(),
             proxies: Mutex::default(),
-            observed: tokio::sync::Mutex::default(),
+            wanted: Arc::default(),
+            observed: watch::Sender::default(),
         }
     }
 

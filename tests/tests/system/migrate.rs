@@ -1,4 +1,4 @@
-//! `migrate check` and `migrate copy`.
+//! `migrate check`, `migrate copy` and `migrate status`.
 
 use anyhow::{Context, Result, ensure};
 use harness::{
@@ -214,4 +214,53 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     old.send("PUT", "/v1/kv/stale", &json!(1))?;
     let back = copy(&new, &old, &old, &["-overwrite", "-prune", "-include=kv"])?;
     expect(back, 0, &["create kv app/b", "delete kv stale", "1 written, 1 deleted"])
+}
+
+#[test]
+fn a_host_that_has_not_moved_keeps_its_lock_and_is_listed() -> Result<()> {
+    let mut cluster = Cluster::new(1, 1)?;
+    let hcl = "bootstrap_expect = 1\nunknown_node_grace_period = \"15m\"";
+    cluster.nodes[0].args = vec!["-hcl".into(), hcl.into()];
+    cluster.nodes[0].start()?;
+    let (api, server, host) =
+        (cluster.nodes[0].http(), cluster.nodes[0].name.clone(), cluster.nodes[1].name.clone());
+    let put = |path: &str, body: Value| {
+        let answer = || Some(call(api, "PUT", path, &body.to_string(), "")).filter(|it| it.status == 200);
+        anyhow::Ok(serde_json::from_str::<Value>(&wait_for(path, answer)?.0.body)?)
+    };
+    let shows = |path: &str, text: &str| call(api, "GET", path, "", "").body.contains(text);
+    let run = |args: &[&str]| {
+        let mut command = clean_command(&binary()?);
+        command.args(args).env("CONSUL_HTTP_ADDR", api.to_string());
+        anyhow::Ok(command)
+    };
+    let check = json!({ "CheckID": "serfHealth", "Name": "Serf", "Status": "passing", "Output": "Agent alive and reachable" });
+    put("/v1/catalog/register", json!({ "Node": host, "Address": cluster.nodes[1].ip, "Check": check }))?;
+    // The timers of both start with the restore, and that of the host is judged first.
+    for (node, ttl) in [(&host, "10s"), (&server, "11s")] {
+        let session = put("/v1/session/create", json!({ "Node": node, "TTL": ttl }))?;
+        put(&format!("/v1/kv/{node}?acquire={}", session["ID"].as_str().context("no ID")?), json!(1))?;
+    }
+    let snapshot = cluster.dir().join("old.snap").display().to_string();
+    expect(run(&["snapshot", "save", &snapshot])?, 0, &[])?;
+    expect(run(&["snapshot", "restore", &snapshot])?, 0, &[])?;
+    let is_released = |node: &str| {
+        shows(&format!("/v1/kv/{node}"), "LockIndex") && !shows(&format!("/v1/kv/{node}"), "Session")
+    };
+    wait_for("the expiry on a live node", || is_released(&server).then_some(()))?;
+    ensure!(shows(&format!("/v1/kv/{host}"), "Session"), "the lock of the host was released");
+    let health = format!("/v1/health/node/{host}");
+    ensure!(shows(&health, "has not joined") && shows(&health, "passing") && !shows(&health, "alive"));
+    expect(
+        run(&["migrate", "status"])?,
+        2,
+        &[&format!("remaining      {host}"), "1 host moved, 1 remaining; 1"],
+    )?;
+    expect(run(&["doctor"])?, 1, &["node-awaited", &host])?;
+
+    cluster.nodes[1].start()?;
+    wait_for("the host", || shows(&health, "Agent alive and reachable").then_some(()))?;
+    expect(run(&["migrate", "status", "-format=json"])?, 0, &[r#""Moved": 2"#])?;
+    ensure!(shows(&format!("/v1/kv/{host}"), "Session"), "the lock was released as the host joined");
+    Ok(())
 }

@@ -48,6 +48,12 @@ impl Datacenter {
         }
     }
 
+    /// The most findings of `kind` that an agent has counted without listing them all.
+    pub(crate) fn total(&self, kind: Kind) -> usize {
+        let totals = self.observations().into_iter().flat_map(|one| &one.totals);
+        totals.filter(|(its, _)| *its == kind).map(|(_, total)| *total).max().unwrap_or(0)
+    }
+
     pub(crate) fn unknown(&self) -> Vec<Unknown> {
         let all = self.observations();
         let mut unknown = BTreeSet::from_iter(all.iter().flat_map(|one| one.unknown.iter().cloned()));
@@ -149,10 +155,8 @@ impl Datacenter {
 
 /// A datacenter is not unreachable while another server reaches it.
 fn blamed_on_observer(one: &Finding, observer: &Observation, all: &[&Observation]) -> Option<Finding> {
-    let agrees = |other: &&Observation| {
-        !other.is_server || other.findings.iter().any(|its| its.identity() == one.identity())
-    };
-    (one.kind == Kind::DatacenterUnreachable && !all.iter().all(agrees)).then(|| {
+    let is_reached = || all.iter().any(|other| other.reaches.contains(&one.datacenter));
+    (one.kind == Kind::DatacenterUnreachable && is_reached()).then(|| {
         let evidence = format!("Outbound to {}, which other servers reach. {}", one.datacenter, one.evidence);
         Finding {
             age_s: one.age_s,

@@ -234,6 +234,10 @@ kinds! {
         "A config entry has a problem."
         "Calls may fail, or not go where the entry says."
         "Correct the entry. `praetor config check` lists all problems.";
+    NodeAwaited "node-awaited" Warning 0
+        "The agent of a node in the catalog has not joined, as after a restore."
+        "The node keeps its last health and its locks until `unknown_node_grace_period` ends, even if it fails."
+        "Start its agent. `praetor migrate status` lists these nodes. Deregister one that is gone for good.";
     UncheckedNodes "unchecked-nodes" Warning 0
         "Nobody runs the checks of an external node."
         "Their status never changes, so failed instances stay in DNS."

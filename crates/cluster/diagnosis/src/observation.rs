@@ -2,10 +2,13 @@
 
 use crate::{Kind, Severity};
 use serde::{Deserialize, Serialize};
+use std::{cmp::Reverse, collections::BTreeMap};
 use types::{Str, Tenancy};
 
 /// The patience of a finding that its circumstances make critical.
 const CRITICAL_PATIENCE_S: u64 = 15;
+/// The findings of one kind that an observation lists when it is sent.
+const LISTED_MAX: usize = 50;
 
 /// One problem in one place.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -28,6 +31,8 @@ pub struct Finding {
     pub age_s: u64,
     /// Whether it is critical, whatever its kind.
     pub is_critical: bool,
+    /// How many further findings of its kind and node it stands for.
+    pub more: usize,
 }
 
 /// What stays the same while a finding lasts.
@@ -46,6 +51,7 @@ impl Finding {
             evidence: evidence.into(),
             age_s: 0,
             is_critical: false,
+            more: 0,
         }
     }
 
@@ -57,6 +63,10 @@ impl Finding {
     /// Sets [`Self::key`].
     pub fn keyed(self, key: &str) -> Self {
         Self { key: Str::new(key), ..self }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.more.saturating_add(1)
     }
 
     pub(crate) fn identity(&self) -> Identity {
@@ -121,8 +131,29 @@ pub struct Observation {
     pub backup_age_s: Option<u64>,
     /// Its attempts to reach the other servers.
     pub probes: Vec<Probe>,
+    /// The other datacenters that it reaches.
+    pub reaches: Vec<Str>,
     /// What its own state shows.
     pub findings: Vec<Finding>,
+    /// The number of findings of each kind about its datacenter, where not all are listed.
+    pub totals: Vec<(Kind, usize)>,
     /// What it could not examine, or the reader may not see: the subject and the reason.
     pub unknown: Vec<(String, String)>,
+}
+
+impl Observation {
+    /// Keeps the most severe findings of each kind, and counts the others, so that a wide failure does not make the observation large.
+    pub fn shorten(&mut self) {
+        self.findings.sort_by_cached_key(|one| (Reverse(one.severity()), one.identity()));
+        let mut counts = BTreeMap::<Kind, (usize, usize)>::new();
+        self.findings.retain(|one| {
+            !one.datacenter.is_empty() || {
+                let (findings, total) = counts.entry(one.kind).or_default();
+                (*findings, *total) = (*findings + 1, total.saturating_add(one.count()));
+                *findings <= LISTED_MAX
+            }
+        });
+        let shortened = counts.into_iter().filter(|(_, (findings, _))| *findings > LISTED_MAX);
+        self.totals = shortened.map(|(kind, (_, total))| (kind, total)).collect();
+    }
 }

@@ -98,8 +98,10 @@ impl Report {
         }
         let mut ranked = Vec::from_iter(by_kind);
         ranked.sort_by_key(|(_, all)| Reverse(all.iter().map(Finding::eventual_severity).max()));
-        let findings =
-            Vec::from_iter(ranked.into_iter().map(|((kind, datacenter), all)| group(kind, datacenter, all)));
+        let findings = Vec::from_iter(ranked.into_iter().map(|((kind, name), all)| {
+            let total = datacenters.iter().find(|one| one.name == name).map_or(0, |one| one.total(kind));
+            group(kind, name, all, total)
+        }));
         let status = match findings.iter().map(|group| group.severity).max() {
             Some(Severity::Critical) => Status::Critical,
             Some(Severity::Warning) => Status::Warning,
@@ -115,7 +117,7 @@ impl Report {
     }
 }
 
-fn group(kind: Kind, datacenter: Str, mut all: Vec<Finding>) -> Group {
+fn group(kind: Kind, datacenter: Str, mut all: Vec<Finding>, total: usize) -> Group {
     all.sort_by_key(|one| Reverse(one.severity()));
     let described = kind.described();
     let occurrence = |one: &Finding| Occurrence {
@@ -129,7 +131,7 @@ fn group(kind: Kind, datacenter: Str, mut all: Vec<Finding>) -> Group {
         severity: all.first().map_or(Severity::Notice, Finding::severity),
         datacenter,
         summary: Str::new_static(described.summary),
-        count: all.len(),
+        count: all.iter().map(Finding::count).fold(0, usize::saturating_add).max(total),
         occurrences: all.iter().take(OCCURRENCES_MAX).map(occurrence).collect(),
         affects: Str::new_static(described.affects),
         next_step: Str::new_static(described.next_step),

@@ -101,8 +101,14 @@ fn a_server_that_is_down_raises_an_alarm_only_when_that_lasts_or_costs_the_quoru
 
 #[test]
 fn a_datacenter_is_unreachable_only_if_no_server_reaches_it() {
-    for (observers, kind, node) in [(1, "server-unreachable", "s1"), (3, "datacenter-unreachable", "")] {
+    // A server that says nothing about it, because it hides that or has just started, does not reach it.
+    for (observers, reaches, kind, node) in [
+        (1, "dc2", "server-unreachable", "s1"),
+        (1, "dc3", "datacenter-unreachable", ""),
+        (3, "dc3", "datacenter-unreachable", ""),
+    ] {
         let mut all = healthy();
+        all[2].reaches.push(reaches.into());
         let lost = Finding { datacenter: "dc2".into(), ..Finding::new(Kind::DatacenterUnreachable, "", "") };
         all.iter_mut().take(observers).for_each(|seen| seen.findings.push(lost.clone()));
         assert_eq!(first(&report(all)), (kind, node, Status::Passing));
@@ -155,7 +161,12 @@ fn a_thousand_failed_nodes_are_one_finding() {
     let mut all = healthy();
     let failed = Vec::from_iter((0..1000).map(|n| Finding::new(Kind::NodeFailed, &format!("n{n}"), "")));
     all.iter_mut().for_each(|seen| seen.findings.clone_from(&failed));
+    // Each server lists the worst that it knows.
+    all[1].findings[777].age_s = 600;
+    all.iter_mut().for_each(Observation::shorten);
+    assert!(all.iter().all(|seen| seen.findings.len() == 50));
     let found = report(all).findings;
+    assert_eq!((found[0].severity, found[0].occurrences[0].node.as_str()), (Severity::Warning, "n777"));
     assert_eq!((found.len(), found[0].count, found[0].occurrences.len()), (1, 1000, 10));
 }
 
@@ -191,10 +202,16 @@ fn a_tag_is_small_and_steady_and_keeps_its_service() {
     assert_eq!(tag::encode(&[denied("2 times", "web")], true, &tag).unwrap(), tag);
     assert!(!tag::encode(&[denied("web", "web")], false, &tag).unwrap().contains("web"));
     assert_eq!(tag::encode(&[], true, &tag), None);
+    let moved = denied("1 time", "web").about(&Tenancy::new("p", "bank"), "web");
+    assert!(tag::encode(&[moved], true, &tag).unwrap().contains("bank"));
+    let both = tag::encode(&[denied("1 time", "web"), denied("1 time", "www")], true, &tag).unwrap();
+    let mut all = healthy();
+    all.iter_mut().for_each(|seen| seen.findings.extend(tag::decode(&both, "n", "p")));
+    assert_eq!(report(all).findings[0].count, 2);
     let many = Vec::from_iter(Kind::ALL.iter().map(|kind| Finding::new(*kind, "n", "é\"".repeat(300))));
     assert!(tag::encode(&many, true, "").unwrap().len() <= 320);
     // Evidence never travels without the service that guards it.
     assert!(!tag::encode(&[denied("secret", &"s".repeat(400))], true, "").unwrap().contains("secret"));
-    let newer = Vec::from_iter(tag::decode(r#"[["later", "", "", "x"]]"#, "n", ""));
+    let newer = Vec::from_iter(tag::decode(r#"[["later", "", "", "x", 0]]"#, "n", ""));
     assert_eq!((newer[0].kind, tag::decode("{", "n", "").count()), (Kind::Other, 0));
 }

@@ -1,7 +1,7 @@
 //! What keeps the catalog or the data directory from matching the local state.
 
 use local::Operation;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeName, RequestError, Str, Tenancy, command::Command};
 
 /// The current problems of the local state.
@@ -12,7 +12,7 @@ pub struct Problems {
     /// The live agent that is registered with this agent's node ID.
     pub twin: Option<NodeName>,
     /// The services whose registration ACLs deny. An empty name stands for the node.
-    pub denied: Vec<(Tenancy, Str)>,
+    pub denied: BTreeSet<(Tenancy, Str)>,
     /// Whether the data directory refuses writes.
     pub is_unsaved: bool,
 }
@@ -23,15 +23,18 @@ pub(crate) struct SyncProblems {
     pub(crate) error: Option<RequestError>,
     pub(crate) twin: Option<NodeName>,
     /// Each denied registration, and whether it was denied again since the last comparison with the catalog.
-    denied: BTreeMap<(Tenancy, Str), bool>,
+    denied: BTreeMap<Subject, bool>,
 }
 
-fn subject(op: &Operation) -> Option<(Tenancy, Str)> {
+/// The tenancy, name and ID of a service instance. For the node, all are empty.
+type Subject = (Tenancy, Str, Str);
+
+fn subject(op: &Operation) -> Option<Subject> {
     let Command::Register(register) = op.command() else { return None };
     Some(match (&register.service, register.checks.first()) {
-        (Some(service), _) => (service.tenancy.clone(), service.service.0.clone()),
+        (Some(service), _) => (service.tenancy.clone(), service.service.0.clone(), service.id.0.clone()),
         (None, Some(check)) if !check.service_name.is_empty() => {
-            (check.tenancy.clone(), check.service_name.0.clone())
+            (check.tenancy.clone(), check.service_name.0.clone(), check.service_id.0.clone())
         }
         (None, _) => Default::default(),
     })
@@ -62,7 +65,7 @@ impl SyncProblems {
         Problems {
             error: self.error.clone(),
             twin: self.twin.clone(),
-            denied: self.denied.keys().cloned().collect(),
+            denied: self.denied.keys().map(|(tenancy, name, _)| (tenancy.clone(), name.clone())).collect(),
             is_unsaved,
         }
     }

@@ -94,6 +94,17 @@ async fn a_forbidden_row_does_not_hold_up_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_accepted_instance_does_not_clear_the_denial_of_another() {
+    let a = start().await;
+    let bad = SecretToken::new("bad");
+    a.servers.0.lock().forbidden_token = Some(bad.clone());
+    let instance = |id: &str| ServiceDefinition { id: id.into(), name: "api".into(), ..Default::default() };
+    a.state.register_service(instance("api-1"), Source::Api, false, bad).await.unwrap();
+    put(&a, instance("api-2")).await;
+    assert_eq!(Vec::from_iter(a.state.problems().denied), [(types::Tenancy::default(), "api".into())]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn many_changes_travel_together() {
     let a = start().await;
     a.state.sync_now().await;

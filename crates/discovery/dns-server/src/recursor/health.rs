@@ -76,12 +76,12 @@ impl Health {
         probes
     }
 
-    /// Whether the recursor has not replied since it last failed to.
     /// The recursors whose failure has been logged, and that have not answered since.
     pub fn failing(&self) -> Vec<SocketAddr> {
         self.0.iter().filter(|(_, state)| state.is_reported).map(|((to, _), _)| *to).collect()
     }
 
+    /// Whether the recursor has not replied since it last failed to.
     pub fn is_silent(&mut self, route: Route) -> bool {
         self.state(route).silences > 0
     }

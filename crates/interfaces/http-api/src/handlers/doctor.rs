@@ -1,10 +1,13 @@
 //! `/v1/operator/doctor`: what is wrong in this datacenter and in those federated with it. Not in Consul.
 
 use super::{common::ReplyFuture, config_plan};
-use crate::{context::Ctx, error::HttpError, port::Examination, reply::Reply};
+use crate::{
+    HttpServer, admission, context::Ctx, error::HttpError, params::Params, port::Examination, reply::Reply,
+};
 use bytes::Bytes;
 use diagnosis::{Finding, Kind, Report, Unknown};
 use std::time::Duration;
+use types::SecretToken;
 
 /// Config entries are checked beside the examination, and without a leader not at all.
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(5);
@@ -16,11 +19,6 @@ pub(crate) fn report<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         let (examined, (problems, reason)) = tokio::join!(biased; ctx.agent().examine(ctx.token()), config);
         let Examination { datacenters, mut unknown } = examined?;
         let datacenter = types::names::fold(&ctx.config.datacenter);
-        let problems = problems.into_iter().map(|problem| Finding {
-            datacenter: datacenter.clone(),
-            ..Finding::new(Kind::ConfigProblem, "", &problem).keyed(&problem)
-        });
-        let problems = problems.collect();
         unknown.extend(reason.map(|reason| Unknown {
             datacenter,
             subject: "config entries".to_owned(),
@@ -31,8 +29,20 @@ pub(crate) fn report<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
+impl HttpServer {
+    /// The problems of `config check` in the agent's partition, if `token` can read all that the check needs.
+    pub async fn config_findings(&self, token: &SecretToken) -> Option<Vec<Finding>> {
+        let shared = &self.dispatcher().shared;
+        let request = http::Request::builder().header("x-consul-token", token.expose());
+        let ((parts, ()), config) = (request.body(()).ok()?.into_parts(), shared.config.load_full());
+        let ctx = Ctx::new(shared, &config, &parts, None, "", Params::default());
+        let (findings, gap) = shared.governor.serve(admission::unrouted(None), config_problems(&ctx)).await;
+        gap.is_none().then_some(findings)
+    }
+}
+
 /// The problems of `config check`, and why they may not be all.
-async fn config_problems(ctx: &Ctx<'_>) -> (Vec<String>, Option<String>) {
+async fn config_problems(ctx: &Ctx<'_>) -> (Vec<Finding>, Option<String>) {
     let check = async {
         let is_anonymous = ctx.config.acl_enabled && ctx.token().is_empty();
         let is_limited = is_anonymous && !ctx.agent().caller(&ctx.token()).await?.rights.allows_everything();
@@ -44,7 +54,13 @@ async fn config_problems(ctx: &Ctx<'_>) -> (Vec<String>, Option<String>) {
         Ok(Ok((_, true))) => {
             (Vec::new(), Some("the token cannot read all entries, services and nodes".to_owned()))
         }
-        Ok(Ok((problems, false))) => (problems.iter().map(ToString::to_string).collect(), None),
+        Ok(Ok((problems, false))) => {
+            let finding = |problem: String| Finding {
+                datacenter: types::names::fold(&ctx.config.datacenter),
+                ..Finding::new(Kind::ConfigProblem, "", &problem).keyed(&problem)
+            };
+            (problems.iter().map(ToString::to_string).map(finding).collect(), None)
+        }
         Ok(Err(error)) => (Vec::new(), Some(error.text)),
         Err(_elapsed) => {
             (Vec::new(), Some(format!("the check took more than {} s", CONFIG_TIMEOUT.as_secs())))
