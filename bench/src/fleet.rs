@@ -6,6 +6,7 @@
 mod api;
 mod catalog;
 mod config;
+mod doctor;
 mod events;
 mod faults;
 mod propagation;
@@ -80,8 +81,10 @@ fn measure(options: &Options, dir: &Path) -> Result<()> {
         return Ok(());
     }
     usage::idle(&mut fleet)?;
+    doctor::examine(&mut fleet)?;
     propagation::failed_check(&mut fleet)?;
     faults::kill_clients(&mut fleet, &baseline)?;
+    doctor::examine(&mut fleet)?;
     faults::kill_leader(&mut fleet, &baseline)?;
     faults::restart_servers(&mut fleet, &baseline)?;
     usage::peak(&fleet)?;
