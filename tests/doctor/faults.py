@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
 import resource
 import shutil
 import signal
+import socket
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from random import Random
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from world import ADDRESSES, RECOVERY, SERVERS, World, wait_for
 
@@ -25,6 +27,8 @@ class Expected(NamedTuple):
     # The agent to ask. By default it is any that the words do not name.
     observer: str | None = None
     token: str | None = None
+    # The exit status that the command must reach.
+    status: str | None = None
 
 
 Steps = Iterator[Expected]
@@ -129,6 +133,38 @@ def with_rules(w: World, expected: Expected, rules: str) -> Steps:
     w.api("s1", "PUT", "kv/shared/changed", 1)
     yield expected
     w.api("s1", "PUT", f"acl/policy/{policy['ID']}", {"Name": policy["Name"], "Rules": policy["Rules"]})
+
+
+def between(these: list[str], those: list[str]) -> list[str]:
+    """The rules that match all packets between two groups of agents."""
+    one, other = ("{ " + ", ".join(ADDRESSES[name] for name in names) + " }" for names in (these, those))
+    return [f"ip saddr {one} ip daddr {other}", f"ip saddr {other} ip daddr {one}"]
+
+
+def new_root(w: World, days: int, age_days: int) -> dict[str, Any]:
+    """A configuration of the mesh's CA with a root certificate that was issued `age_days` ago."""
+    work = w.root / "root"
+    shutil.rmtree(work, ignore_errors=True)
+    work.mkdir()
+    cluster = w.api("s1", "GET", "connect/ca/roots")["TrustDomain"].removesuffix(".consul")
+    w.run("praetor", "tls", "ca", "create", f"-days={days}", f"-cluster-id={cluster}", cwd=work, env=w.control("issuer", "clock", -age_days * 24 * HOUR_NS))
+    files = {"RootCert": "consul-agent-ca.pem", "PrivateKey": "consul-agent-ca-key.pem"}
+    return {"Provider": "consul", "Config": {key: (work / file).read_text() for key, file in files.items()}}
+
+
+@contextmanager
+def rotated_key(w: World) -> Iterator[None]:
+    """Lets the agents use a new gossip key, as soon as gossip has given up on those that cannot get it."""
+    old, new = next(iter(w.api("s1", "GET", "operator/keyring")[0]["Keys"])), w.run("praetor", "keygen").strip()
+
+    def change(method: str, key: str) -> None:
+        wait_for("change of the keyring", lambda: w.api("s1", method, "operator/keyring", {"Key": key}) is None)
+
+    change("POST", new)
+    change("PUT", new)
+    yield
+    change("PUT", old)
+    change("DELETE", new)
 
 
 @fault
@@ -420,3 +456,179 @@ def replication_token_unset(w: World, _: Random) -> Steps:
     yield Expected("replication-token-missing", ["t1"])
     path.write_text(before)
     w.api("t1", "PUT", "agent/token/replication", {"Token": w.token})
+
+
+@fault
+def minority_partitioned(w: World, rng: Random) -> Steps:
+    """Neither side can tell this from a failure of the other."""
+    name, *others = rng.sample(SERVERS, 3)
+    w.block(*between([name], [other for other in ADDRESSES if other != name]))
+    yield Expected("server-down", [name], rng.choice(others), status="warning")
+    yield Expected("server-down", others, name, RECOVERY, "critical")
+    w.block()
+
+
+@fault
+def minority_partitioned_from_servers(w: World, rng: Random) -> Steps:
+    """The clients reach both sides."""
+    name, *others = rng.sample(SERVERS, 3)
+    return blocked(w, Expected("server-unreachable", [name], "c1", status="warning"), *between([name], others))
+
+
+@fault
+def datacenter_partitioned(w: World, _: Random) -> Steps:
+    # A gateway dials the other one from 127.0.0.1. So does its own health check, which sends no data.
+    gateways = f"ip saddr 127.0.0.1 ip daddr {{ {ADDRESSES['g1']}, {ADDRESSES['g2']} }} tcp dport 8443 tcp flags psh"
+    w.block(gateways, *between([*SERVERS, "c1", "c2", "g1"], ["t1", "g2"]))
+    yield Expected("datacenter-unreachable", ["dc2"], "c1", status="critical")
+    yield Expected("datacenter-unreachable", ["dc1"], "g2", status="critical")
+    w.block()
+
+
+@fault
+def connections_leaked(w: World, rng: Random) -> Steps:
+    name = rng.choice([*SERVERS, "c2"])
+    pid = w.processes[name].pid
+    limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+    with ExitStack() as leaked:
+        # Several sources, because the agent limits the connections of each.
+        for number in range(400):
+            plain = socket.create_connection((ADDRESSES[name], 8501), 15, (f"127.0.5.{1 + number % 4}", 0))
+            connection = leaked.enter_context(w.tls.wrap_socket(plain, server_hostname=ADDRESSES[name]))
+            connection.sendall(f"GET /v1/kv/never?index={2**40}&wait=10m HTTP/1.1\r\nHost: a\r\nX-Consul-Token: {w.token}\r\n\r\n".encode())
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (len(list(Path(f"/proc/{pid}/fd").iterdir())) * 100 // 94, limits[1]))
+        yield Expected("descriptors-low", [name])
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
+
+
+@fault
+def memory_limit_too_low(w: World, _: Random) -> Steps:
+    """The agent reads the limit from files that exist only in this mount namespace, so the kernel does not enforce it."""
+    groups, status = Path("/sys/fs/cgroup"), Path(f"/proc/{w.processes['c1'].pid}/status").read_text()
+    used = int(re.findall(r"RssAnon:\s*(\d+) kB", status)[0]) << 10
+    w.stop("c1")
+    w.run("mount", "-t", "tmpfs", "tmpfs", str(groups))
+    (groups / "memory").mkdir()
+    for file in ("memory.max", "memory/memory.limit_in_bytes"):
+        (groups / file).write_text(str(used // 2))
+    w.start("c1")
+    yield Expected("memory-high", ["c1"])
+    w.stop("c1")
+    w.run("umount", str(groups))
+    w.start("c1")
+
+
+@fault
+def vault_sealed(w: World, _: Random) -> Steps:
+    address = "127.0.5.1:8200"
+    env = {"HOME": str(w.root), "VAULT_ADDR": f"http://{address}", "VAULT_TOKEN": "root"}
+    w.spawn("vault", ["vault", "server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root", f"-dev-listen-address={address}"], w.root, env)
+    key = wait_for("Vault", lambda: re.findall(r"Unseal Key: (\S+)\n", (w.root / "vault.log").read_text()))[0]
+    settings = {"Address": env["VAULT_ADDR"], "Token": "root", "RootPKIPath": "root", "IntermediatePKIPath": "dc1"}
+    w.api("s1", "PUT", "connect/ca/configuration", {"Provider": "vault", "Config": settings})
+    w.run("vault", "operator", "seal", env=env)
+    leader = next(name for name in SERVERS if w.api("s1", "GET", "status/leader") == f"{ADDRESSES[name]}:8300")
+    yield Expected("ca-failing", [leader, "sealed"])
+    w.run("vault", "operator", "unseal", key, env=env)
+    w.api("s1", "PUT", "connect/ca/configuration", new_root(w, 3650, 0) | {"ForceWithoutCrossSigning": True})
+    w.stop("vault")
+    (w.root / "vault.log").unlink()
+
+
+@fault
+def mesh_root_expiring(w: World, _: Random) -> Steps:
+    w.api("s1", "PUT", "connect/ca/configuration", new_root(w, 365, 355))
+    yield Expected("ca-expiring", ["dc1", "root"])
+    w.api("s1", "PUT", "connect/ca/configuration", new_root(w, 3650, 0))
+
+
+@fault
+def another_cluster_joins(w: World, rng: Random) -> Steps:
+    name = rng.choice(SERVERS)
+    w.start_twin()
+    wait_for("ID of the twin", lambda: (w.root / "twin/data/raft/raft/cluster-id").exists())
+    with repeating(lambda: w.api("extra", "PUT", f"agent/join/{ADDRESSES[name]}"), 1):
+        yield Expected("foreign-cluster", [name, ADDRESSES["extra"]])
+    w.remove_twin()
+
+
+@fault
+def backup_of_another_cluster_restored(w: World, _: Random) -> Steps:
+    w.start_twin()
+    # With the same tokens, the secondary can still read the primary.
+    for policy in w.api("s1", "GET", "acl/policies"):
+        if not policy["ID"].startswith("00000000-"):
+            w.api("extra", "PUT", "acl/policy", {"Name": policy["Name"], "Rules": w.api("s1", "GET", f"acl/policy/{policy['ID']}")["Rules"]})
+    for token in w.api("s1", "GET", "acl/tokens"):
+        if token["SecretID"] not in (w.token, "anonymous"):
+            copy = {key: token.get(key) for key in ("AccessorID", "SecretID", "NodeIdentities", "ServiceIdentities")}
+            w.api("extra", "PUT", "acl/token", copy | {"Policies": [{"Name": link["Name"]} for link in token.get("Policies") or []]})
+    w.snapshot("extra", "save", "twin.snap")
+    w.remove_twin()
+    w.snapshot("s1", "save", "own.snap")
+    w.snapshot("s1", "restore", "twin.snap")
+    yield Expected("replication-held", ["t1", "another cluster"])
+    w.snapshot("s1", "restore", "own.snap")
+
+
+@fault
+def no_backup_for_days(w: World, _: Random) -> Steps:
+    """The server starts with a monotonic clock that is three days behind, and then gets the true one, which the kernel's timeouts use."""
+    age_s = 3 * 86_400
+    w.run("cc", "-shared", "-fPIC", "-o", "uptime.so", str(Path(__file__).resolve().with_name("uptime.c")))
+    shifted = [f"{key}={value}" for key, value in (w.control("t1", "uptime", -age_s * 10**9) | {"LD_PRELOAD": f"{w.root}/uptime.so"}).items()]
+    w.stop("t1")
+    # The time namespace keeps the shifted clock positive.
+    w.spawn("t1", ["unshare", "--time", f"--monotonic={age_s}", "env", *shifted, "praetor", "agent", "-config-dir=."], w.directory("t1"))
+    wait_for("start of t1", lambda: w.api("t1", "GET", "status/leader"))
+    w.control("t1", "uptime", 0)
+    yield Expected("backup-old", ["dc2", "3 days"])
+    w.snapshot("t1", "save", "dc2.snap")
+    wait_for("effect of the snapshot", lambda: w.doctor("c1")["Status"] == "passing")
+    w.stop("t1")
+    w.start("t1")
+
+
+@fault
+def stranger_with_another_key(w: World, _: Random) -> Steps:
+    settings = f'encrypt = "{w.run("praetor", "keygen").strip()}"'
+    return extra_agent(w, Expected("gossip-key-mismatch", [ADDRESSES["extra"]]), settings)
+
+
+@fault
+def key_rotated_while_stopped(w: World, _: Random) -> Steps:
+    w.stop("c1")
+    with rotated_key(w):
+        w.start("c1")
+        yield Expected("gossip-key-mismatch", ["c1"], "c1", RECOVERY)
+
+
+@fault
+def key_rotated_while_cut_off(w: World, _: Random) -> Steps:
+    w.block(*between(["c1"], [name for name in ADDRESSES if name != "c1"]))
+    with rotated_key(w):
+        w.block()
+        yield Expected("gossip-key-mismatch", ["c1"], "c1", RECOVERY)
+
+
+@fault
+def client_certificate_of_another_ca(w: World, _: Random) -> Steps:
+    return certified(w, Expected("sync-failing", ["c1", "certificate"]), "c1", 0, new_ca=True)
+
+
+@fault
+def recursor_down(w: World, rng: Random) -> Steps:
+    name, recursor = rng.choice([*SERVERS, "c1"]), "127.0.5.1"
+    path = w.directory(name) / "recursors.hcl"
+    path.write_text(f'recursors = ["{recursor}"]')
+    w.api(name, "PUT", "agent/reload")
+    query = bytes.fromhex("0001 0100 0001 0000 0000 0000") + b"\x07example\x04test\x00\x00\x01\x00\x01"
+    with socket.socket(type=socket.SOCK_DGRAM) as client, repeating(lambda: client.sendto(query, (ADDRESSES[name], 8600)), 0.2):
+        yield Expected("recursor-failing", [name, recursor])
+    path.unlink()
+    w.api(name, "PUT", "agent/reload")
+
+
+@fault
+def address_copied(w: World, _: Random) -> Steps:
+    return extra_agent(w, Expected("duplicate-address", ["extra", ADDRESSES["c2"]]), f'advertise_addr = "{ADDRESSES["c2"]}"')

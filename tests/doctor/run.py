@@ -43,6 +43,7 @@ def judge(w: World, rng: Random, expected: Expected) -> None:
         first = report["Findings"][0] if report["Findings"] else {"Kind": "", "Datacenter": "", "Occurrences": []}
         said = json.dumps([first["Datacenter"], first["Occurrences"]])
         assert first["Kind"] == expected.kind and all(word in said for word in expected.words), f"{observer} says {outline(report)}"
+        assert expected.status in (None, report["Status"]), f"{observer} exits as {report['Status']}: {outline(report)}"
         return True
 
     wait_for(f"finding {expected}", lambda: names_cause() and names_cause())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import ssl
 import struct
@@ -112,6 +113,30 @@ class World:
                 (directory / "data").mkdir()
                 self.run("mount", "-t", "tmpfs", "-o", f"size={DISKS[name]}", "tmpfs", str(directory / "data"))
         self.spawn(name, ["praetor", "agent", "-config-dir=."], directory, self.control(name, "clock", 0) | self.control(name, "syncs", 0))
+
+    def start_twin(self) -> None:
+        """Starts `extra` as the only server of another cluster with the datacenter name, CA, gossip key and management token of dc1."""
+        directory, address = self.root / "twin", ADDRESSES["extra"]
+        directory.mkdir()
+        self.run("praetor", "tls", "cert", "create", "-server", f"-additional-ipaddress={address}", "-ca=../dc1/ca.pem", "-key=../dc1/ca-key.pem", cwd=directory)
+        files = {"ca_file": "../dc1/ca.pem", "cert_file": "dc1-server-consul-0.pem", "key_file": "dc1-server-consul-0-key.pem"}
+        settings = {
+            "encrypt": json.loads((self.root / "dc1/datacenter.json").read_text())["gossip_key"],
+            "ports": {"https": 8501},
+            "tls": {"defaults": files},
+            "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": self.token}},
+        }
+        (directory / "agent.json").write_text(json.dumps(settings))
+        flags = ["-server", "-bootstrap", "-node=extra", "-data-dir=data", f"-bind={address}", f"-client={address}"]
+        self.spawn("twin", ["praetor", "agent", "-config-file=agent.json", *flags], directory)
+        wait_for("CA of the twin", lambda: self.api("extra", "GET", "connect/ca/roots")["Roots"])
+
+    def remove_twin(self) -> None:
+        self.stop("twin")
+        shutil.rmtree(self.root / "twin")
+
+    def snapshot(self, name: str, action: str, file: str) -> None:
+        self.run("praetor", "snapshot", action, *self.flags(name), f"-token={self.token}", file)
 
     def start_peer(self) -> None:
         address = ADDRESSES["peer"]
