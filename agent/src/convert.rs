@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    time::Duration,
 };
 use types::{API_LEVEL, Opaque, SecretToken, Str, record::Map};
 use xds::XdsConfig;
@@ -141,6 +142,7 @@ pub fn tls(config: &RuntimeConfig) -> tls::Settings {
         key_file: from.key_file.clone(),
         min_version: from.min_version.clone(),
         cipher_suites: from.cipher_suites.clone(),
+        ecdh_curves: from.ecdh_curves.clone(),
         verify_incoming: from.verify_incoming,
         verify_outgoing: from.verify_outgoing,
     };
@@ -267,7 +269,7 @@ pub fn leader(config: &RuntimeConfig) -> LeaderConfig {
     let mut out = LeaderConfig::new(config.node.datacenter.clone(), &*config.node.name);
     out.bootstrap_expect = config.bootstrap_expect.max(1);
     out.unknown_node_grace_period = config.gossip.unknown_node_grace_period;
-    let ns = |d: std::time::Duration| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX);
+    let ns = |d: Duration| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX);
     let pilot = &config.autopilot;
     out.autopilot = types::command::AutopilotConfig {
         cleanup_dead_servers: pilot.cleanup_dead_servers,
@@ -357,6 +359,10 @@ pub fn xds(config: &RuntimeConfig, system_roots: Str) -> XdsConfig {
 
 /// Settings of the HTTP server.
 pub fn http(config: &RuntimeConfig) -> HttpConfig {
+    let defaults = HttpConfig::default();
+    let max_body = Some(config.limits.http_max_request_body_size).filter(|max| *max > 0);
+    let header_read_timeout =
+        defaults.header_read_timeout.min(config.http.read_timeout.unwrap_or(Duration::MAX));
     HttpConfig {
         datacenter: Str::new(config.node.datacenter.as_str()),
         primary_datacenter: Str::new(config.node.primary_datacenter.as_str()),
@@ -397,12 +403,19 @@ pub fn http(config: &RuntimeConfig) -> HttpConfig {
         max_conns_per_client: config.http.max_conns_per_client as usize,
         kv_max_value_size: usize::try_from(config.limits.kv_max_value_size).unwrap_or(usize::MAX),
         session_ttl_min: match config.limits.session_ttl_min {
-            unset if unset.is_zero() => HttpConfig::default().session_ttl_min,
+            unset if unset.is_zero() => defaults.session_ttl_min,
             given => given,
         },
         txn_max_req_len: usize::try_from(config.limits.txn_max_req_len).unwrap_or(usize::MAX),
         https_handshake_timeout: config.http.https_handshake_timeout,
-        ..HttpConfig::default()
+        max_body: max_body.map_or(defaults.max_body, |max| usize::try_from(max).unwrap_or(usize::MAX)),
+        is_max_body_configured: max_body.is_some(),
+        validate_kv_keys: config.http.validate_kv_keys,
+        header_read_timeout: config.http.read_header_timeout.unwrap_or(header_read_timeout),
+        body_read_timeout: config.http.read_timeout.unwrap_or(defaults.body_read_timeout),
+        write_timeout: config.http.write_timeout,
+        idle_timeout: config.http.idle_timeout,
+        ..defaults
     }
 }
 

@@ -85,6 +85,7 @@ pub(crate) fn start_grpc(
     let xds = Xds::new(convert::xds(&config, roots.into()), query, agent, clock, &base.tasks, seed);
     let router = Router::default()
         .governed(backends.service.governor().clone(), config.acl.enabled)
+        .limited(config.limits.grpc_max_conns_per_client)
         .with(grpc::health())
         .with(xds.service());
     let router = grpc_services::add(router, base, backends);

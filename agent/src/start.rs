@@ -157,7 +157,7 @@ impl Agent {
         coordinates::start(base, gossip, coordinate_updates, service);
         gauges::start(&agent.gauges);
         doctor::start(&agent);
-        certificates::start(base, agent.server.as_ref());
+        certificates::start(base, agent.server.as_ref(), agent.leaves.clone());
         if let Some(client) = configured {
             client.start_renewals(&agent, &connections.pool);
         }

@@ -49,6 +49,7 @@ mod manual;
 mod metrics;
 mod migrate;
 mod newer_clients;
+mod newer_settings;
 mod openapi;
 mod operations;
 mod packages;

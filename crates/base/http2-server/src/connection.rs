@@ -78,6 +78,7 @@ where
     let timer = pin!(sleep(keepalive.interval));
     let mut pings = Pings { keepalive, sender: connection.ping_pong(), timer, is_waiting: false };
     let (mut streams, mut is_stopping, mut is_silent) = (JoinSet::new(), false, false);
+    let mut idle: Option<Pin<Box<Sleep>>> = None;
     let result = poll_fn(|cx| {
         while let Poll::Ready(Some(_)) = streams.poll_join_next(cx) {}
         if !is_stopping && stop.as_mut().poll(cx).is_ready() {
@@ -104,7 +105,20 @@ where
                 respond,
                 first_read,
                 port.stall_timeout(),
+                port.write_timeout(),
             ));
+            idle = None;
+        }
+        if let Some(limit) = port.idle_timeout().filter(|_| !is_stopping) {
+            // Poll again, so that the end of a stream that has just begun wakes this task.
+            while let Poll::Ready(Some(_)) = streams.poll_join_next(cx) {}
+            if streams.is_empty()
+                && idle.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx).is_ready()
+            {
+                is_stopping = true;
+                connection.graceful_shutdown();
+                cx.waker().wake_by_ref();
+            }
         }
         if !is_silent && pings.poll_silent(cx, has_read.swap(false, Relaxed)).is_ready() {
             is_silent = true;

@@ -36,6 +36,7 @@ pub(crate) async fn answer<B: Body<Data = Bytes> + Unpin>(
     mut respond: SendResponse<Chunk>,
     mut first_read: Option<oneshot::Receiver<()>>,
     stall_timeout: Duration,
+    write_timeout: Option<Duration>,
 ) {
     let response = poll_fn(|cx| {
         if let Poll::Ready(response) = handler.as_mut().poll(cx) {
@@ -58,7 +59,14 @@ pub(crate) async fn answer<B: Body<Data = Bytes> + Unpin>(
     };
     // A stream may last for days, and the future's memory is not needed for it.
     drop(handler);
-    if let Err(reason) = send_body(body, &mut stream, stall_timeout).await {
+    let limit = write_timeout.filter(|_| body.size_hint().exact().is_some());
+    let sent = match limit {
+        None => send_body(body, &mut stream, stall_timeout).await,
+        Some(limit) => Box::pin(timeout(limit, send_body(body, &mut stream, stall_timeout)))
+            .await
+            .unwrap_or(Err(Reason::CANCEL)),
+    };
+    if let Err(reason) = sent {
         stream.send_reset(reason);
     }
 }

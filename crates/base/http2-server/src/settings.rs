@@ -74,6 +74,10 @@ pub enum Port {
     Https {
         /// The limit on a request's target and headers.
         head_bytes: usize,
+        /// How long a client may take to receive a response of known length.
+        write_timeout: Option<Duration>,
+        /// How long a connection without streams stays open.
+        idle_timeout: Option<Duration>,
     },
     /// gRPC, with or without TLS.
     Grpc,
@@ -82,7 +86,7 @@ pub enum Port {
 impl Port {
     pub(crate) fn builder(self) -> Builder {
         let head_bytes = match self {
-            Self::Https { head_bytes } => head_bytes,
+            Self::Https { head_bytes, .. } => head_bytes,
             Self::Grpc => GRPC_HEAD_BYTES_MAX,
         };
         builder(&AGENT, self.streams(), head_bytes)
@@ -90,6 +94,14 @@ impl Port {
 
     pub(crate) fn streams(self) -> u32 {
         if self == Self::Grpc { GRPC_STREAMS_MAX } else { HTTPS_STREAMS_MAX }
+    }
+
+    pub(crate) fn write_timeout(self) -> Option<Duration> {
+        if let Self::Https { write_timeout, .. } = self { write_timeout } else { None }
+    }
+
+    pub(crate) fn idle_timeout(self) -> Option<Duration> {
+        if let Self::Https { idle_timeout, .. } = self { idle_timeout } else { None }
     }
 
     pub(crate) fn stall_timeout(self) -> Duration {

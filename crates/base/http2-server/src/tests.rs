@@ -26,7 +26,7 @@ const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 
-const HTTPS: Port = Port::Https { head_bytes: 1 << 20 };
+const HTTPS: Port = Port::Https { head_bytes: 1 << 20, write_timeout: None, idle_timeout: None };
 const PORTS: [Port; 2] = [HTTPS, Port::Grpc];
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -128,6 +128,31 @@ async fn a_client_may_cancel_all_other_requests_at_once() {
         answer.send("value".into()).unwrap();
         assert_eq!(next(&mut client, DATA).await, (1, b"value".to_vec()));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_idle_timeout_counts_from_the_end_of_the_last_stream() {
+    let limit = Duration::from_secs(7);
+    let port = Port::Https { head_bytes: 1 << 20, write_timeout: None, idle_timeout: Some(limit) };
+    let (mut client, mut server) = connect(port, &[head(1, END_STREAM, "/", &[])]).await;
+    sleep(3 * limit).await;
+    answer_with(&mut server, 1).await;
+    assert_eq!(next(&mut client, DATA).await, (1, vec![7]));
+    let answered = Instant::now();
+    assert_eq!(client.read_u32().await.unwrap() as u8, GOAWAY);
+    assert_eq!(answered.elapsed(), limit);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_write_timeout_counts_from_the_start_of_the_response() {
+    let limit = Duration::from_secs(7);
+    let port = Port::Https { head_bytes: 1 << 20, write_timeout: Some(limit), idle_timeout: None };
+    let (mut client, mut server) = connect(port, &[stream_window(1), head(1, END_STREAM, "/", &[])]).await;
+    sleep(3 * limit).await;
+    answer_with(&mut server, 2).await;
+    let answered = Instant::now();
+    assert_eq!(next(&mut client, RST_STREAM).await, (1, vec![0, 0, 0, 8]));
+    assert_eq!(answered.elapsed(), limit);
 }
 
 #[tokio::test(start_paused = true)]

@@ -39,7 +39,7 @@ pub(crate) struct Transport<'a, T> {
 impl<'a, T> Transport<'a, T> {
     pub fn new(io: T, port: Port, has_read: &'a AtomicBool) -> Self {
         let adapter = match port {
-            Port::Https { head_bytes } => Adapter::Buffered {
+            Port::Https { head_bytes, .. } => Adapter::Buffered {
                 transcoder: Transcoder::new(head_bytes),
                 input: BytesMut::new(),
                 output: Bytes::new(),

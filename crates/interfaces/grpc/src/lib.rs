@@ -13,6 +13,7 @@
 extern crate self as grpc;
 
 mod client;
+mod clients;
 mod codec;
 mod connection;
 mod health;

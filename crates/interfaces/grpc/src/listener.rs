@@ -61,6 +61,18 @@ pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive,
         };
         match accepted {
             Ok((io, remote)) => {
+                let mut slot = None;
+                if let (Some(clients), Some(ip)) = (&router.clients, remote) {
+                    slot = clients.take(ip);
+                    if slot.is_none() {
+                        if log.allows() {
+                            tracing::warn!(
+                                "refused a gRPC connection from {ip}: it has reached limits.grpc_max_conns_per_client"
+                            );
+                        }
+                        continue;
+                    }
+                }
                 let (tls, router, shutdown) =
                     (listener.tls(), router.for_connection(remote), shutdown.clone());
                 connections.spawn(async move {
@@ -71,6 +83,7 @@ pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive,
                     if let Some((io, router)) = io {
                         connection::run(io, router, keepalive, shutdown).await;
                     }
+                    drop(slot);
                 });
             }
             Err(e) => {

@@ -1,11 +1,13 @@
 //! Dispatches calls to tonic services by service name.
 
-use crate::{codec::correct_size_error, streaming};
+use crate::{clients::ClientLimit, codec::correct_size_error, streaming};
 use http::{Request, Response};
 use http2_server::Incoming;
 use overload::{Governor, current};
 use runtime::BoxFuture;
-use std::{collections::BTreeMap, convert::Infallible, future::poll_fn, net::IpAddr, sync::Arc};
+use std::{
+    collections::BTreeMap, convert::Infallible, future::poll_fn, net::IpAddr, num::NonZeroU32, sync::Arc,
+};
 use tonic::{Code, Status, body::Body, codegen::Service, server::NamedService};
 use types::{SecretToken, Str};
 
@@ -23,6 +25,7 @@ pub struct Router {
     remote: Option<IpAddr>,
     /// Also whether tokens tell callers apart.
     governor: Option<(Arc<Governor>, bool)>,
+    pub(crate) clients: Option<Arc<ClientLimit>>,
 }
 
 impl Router {
@@ -62,6 +65,12 @@ impl Router {
     #[must_use]
     pub fn governed(self, governor: Arc<Governor>, acls_enabled: bool) -> Self {
         Self { governor: Some((governor, acls_enabled)), ..self }
+    }
+
+    /// Limits the connections of each client address, over all listeners that serve a clone of this router. 0 is unlimited.
+    #[must_use]
+    pub fn limited(self, connections_per_client: u32) -> Self {
+        Self { clients: NonZeroU32::new(connections_per_client).map(ClientLimit::new), ..self }
     }
 
     /// Handles a request. For a streaming call, also returns the task that produces its messages.

@@ -74,12 +74,20 @@ pub struct HttpConfig {
     pub txn_max_req_len: usize,
     /// Largest body of any other request.
     pub max_body: usize,
+    /// `max_body` is `limits.http_max_request_body_size`, which KV values and transactions must fit too.
+    pub is_max_body_configured: bool,
+    /// `disable_kv_key_validation = false`.
+    pub validate_kv_keys: bool,
     /// `limits.https_handshake_timeout`.
     pub https_handshake_timeout: Duration,
     /// How long a client may take to finish the head of a request. A slower one is disconnected within twice this time.
     pub header_read_timeout: Duration,
     /// How long a client may take to send a body.
     pub body_read_timeout: Duration,
+    /// How long a client may take to receive a response that is not a stream.
+    pub write_timeout: Option<Duration>,
+    /// How long a connection without a request stays open.
+    pub idle_timeout: Option<Duration>,
     /// Bytes of encoded answers that are kept.
     pub answer_cache_bytes: usize,
     /// Entries of the agent's own cache (`?cached`).
@@ -135,9 +143,13 @@ impl Default for HttpConfig {
             session_ttl_min: Duration::from_secs(10),
             txn_max_req_len: 512 * 1024,
             max_body: BODY_BYTES_MAX,
+            is_max_body_configured: false,
+            validate_kv_keys: false,
             https_handshake_timeout: Duration::from_secs(5),
             header_read_timeout: Duration::from_secs(120),
             body_read_timeout: Duration::from_secs(30),
+            write_timeout: None,
+            idle_timeout: None,
             answer_cache_bytes: 64 << 20,
             agent_cache_entries: 1_024,
             drain_timeout: Duration::from_secs(3),

@@ -99,13 +99,15 @@ pub(crate) async fn drive(
 ) {
     let (stream, line) = Heads::new(io, HEAD_MAX);
     line.report_oversized();
-    let mut transport = Transport::new(stream, dispatcher.shared.governor.clone());
+    let shared = &dispatcher.shared;
+    let mut transport = Transport::new(stream, shared.governor.clone(), shared.config.load().write_timeout);
     let timer = PatientTimer::default();
     let connection = Connection { dispatcher: &dispatcher, peer, shutdown: &shutdown, line, timer };
     let signal = pin!(shutdown.wait());
     let mut stop = Latch::new(signal);
     let mut woken = None;
     loop {
+        let mut has_paused = false;
         // Boxed, so that a parked connection does not keep the space.
         match Box::pin(connection.serve(&mut transport, &mut stop, woken.take())).await {
             Served::Parked(parked) => match connection.park(parked, &mut transport).await {
@@ -121,6 +123,7 @@ pub(crate) async fn drive(
                 Woken::Gone => return,
             },
             Served::Idle => {}
+            Served::Paused => has_paused = true,
             Served::Closed => break,
             Served::Failed(e) => {
                 // Clients go away in all kinds of ways; none of them is our trouble.
@@ -128,7 +131,7 @@ pub(crate) async fn drive(
                 return;
             }
         }
-        if !connection.idle(&mut transport, &mut stop).await {
+        if !connection.idle(&mut transport, &mut stop, has_paused).await {
             return;
         }
     }
@@ -169,8 +172,10 @@ struct Connection<'a> {
 enum Served<'a> {
     /// A request waits.
     Parked(Parked<'a>),
-    /// The response of a parked request is sent, or no request has come for long. There are many such connections, so they keep no buffers.
+    /// The response of a parked request is sent. There are many such connections, so they keep no buffers.
     Idle,
+    /// The same, but no request has come for [`Connection::pause`].
+    Paused,
     Closed,
     Failed(hyper::Error),
 }
@@ -197,6 +202,12 @@ impl<'a> Connection<'a> {
         self.dispatcher.shared.config.load().header_read_timeout
     }
 
+    /// How long hyper waits for the head of a request. After that, [`Self::idle`] does.
+    fn pause(&self) -> Duration {
+        let config = self.dispatcher.shared.config.load();
+        config.idle_timeout.map_or(config.header_read_timeout, |idle| idle.min(config.header_read_timeout))
+    }
+
     /// Runs hyper on the transport for as long as it is needed.
     async fn serve(
         &self,
@@ -221,7 +232,7 @@ impl<'a> Connection<'a> {
         });
         let mut hyper = http1::Builder::new()
             .timer(self.timer.clone())
-            .header_read_timeout(self.header_read_timeout())
+            .header_read_timeout(self.pause())
             .title_case_headers(true)
             .half_close(true)
             .serve_connection(TokioIo::new(Lent { transport, flushed, exchange }), service);
@@ -247,11 +258,11 @@ impl<'a> Connection<'a> {
         let parts = hyper.into_parts();
         parts.io.into_inner().transport.unread(&parts.read_buf);
         match served {
-            // Hyper counts the pause between requests as part of the next head. Some clients never reconnect, so a pause ends nothing.
+            // Hyper counts the pause between requests as part of the next head. Some clients never reconnect, so a pause ends nothing here.
             Served::Failed(e)
                 if e.is_timeout() && flushed.load(Relaxed) && self.line.is_between_requests() =>
             {
-                Served::Idle
+                Served::Paused
             }
             other => other,
         }
@@ -338,20 +349,27 @@ impl<'a> Connection<'a> {
         })
     }
 
-    /// Waits until hyper has something to do: a request, the end of the stream or a shutdown. `false` after an error or a slow head.
+    /// Waits until hyper has something to do: a request, the end of the stream or a shutdown. `false` after an error, a slow head or
+    /// the idle timeout.
     fn idle(
         &self,
         transport: &mut Transport,
         stop: &mut (impl Future<Output = ()> + Unpin),
+        has_paused: bool,
     ) -> impl Future<Output = bool> {
-        let mut timeout = None;
+        let idle_timeout = self.dispatcher.shared.config.load().idle_timeout;
+        let spent = if has_paused { self.pause() } else { Duration::ZERO };
+        let mut timeout = idle_timeout.map(|limit| self.timer.sleep(limit.saturating_sub(spent)));
+        let mut is_in_head = false;
         poll_fn(move |cx| match transport.poll_input(cx) {
             Poll::Ready(input) => Poll::Ready(input.is_ok()),
             Poll::Pending if Pin::new(&mut *stop).poll(cx).is_ready() => Poll::Ready(true),
-            Poll::Pending if transport.stream.held().1 == 0 => Poll::Pending,
             Poll::Pending => {
-                let timeout = timeout.get_or_insert_with(|| self.timer.sleep(self.header_read_timeout()));
-                timeout.as_mut().poll(cx).map(|()| false)
+                if !is_in_head && transport.stream.held().1 > 0 {
+                    is_in_head = true;
+                    timeout = Some(self.timer.sleep(self.header_read_timeout()));
+                }
+                timeout.as_mut().map_or(Poll::Pending, |timeout| timeout.as_mut().poll(cx).map(|()| false))
             }
         })
     }

@@ -443,13 +443,7 @@ async fn respond(
             Ok(cached.await)
         }
         Handler::Wait(f, limit) => {
-            let (max, see) = match limit {
-                BodyLimit::Default => (ctx.config.max_body, None),
-                BodyLimit::Kv => (ctx.config.kv_max_value_size, Some(KV_LIMIT_PAGE)),
-                BodyLimit::Txn => {
-                    (ctx.config.txn_max_req_len.max(ctx.config.kv_max_value_size), Some(TXN_LIMIT_PAGE))
-                }
-            };
+            let (max, see) = body_max(ctx.config, limit);
             match body.read(max, ctx.config.body_read_timeout, see).await {
                 Ok(body) => wait(ctx, f, body, stop).await,
                 Err(e) => Err(e),
@@ -486,6 +480,21 @@ async fn let_in(ctx: &mut Ctx<'_>, needs: Needs) -> Result<(), HttpError> {
 
 const TXN_LIMIT_PAGE: &str = "txn_max_req_len in the manual's configuration reference";
 const KV_LIMIT_PAGE: &str = "kv_max_value_size in the manual's configuration reference";
+const BODY_LIMIT_PAGE: &str = "http_max_request_body_size in the manual's configuration reference";
+
+/// The largest body of a request, and the setting that decides it.
+fn body_max(config: &HttpConfig, limit: BodyLimit) -> (usize, Option<&'static str>) {
+    let (max, see) = match limit {
+        BodyLimit::Default => (config.max_body, None),
+        BodyLimit::Kv => (config.kv_max_value_size, Some(KV_LIMIT_PAGE)),
+        BodyLimit::Txn => (config.txn_max_req_len.max(config.kv_max_value_size), Some(TXN_LIMIT_PAGE)),
+    };
+    if config.is_max_body_configured && config.max_body <= max {
+        (config.max_body, Some(BODY_LIMIT_PAGE))
+    } else {
+        (max, see)
+    }
+}
 
 /// Answers a read from the local state, or returns what the servers have to be asked. Continues with the reply of the agent's cache,
 /// if that is asked for. Only that may wait, so the plan takes no space in the future of every request.

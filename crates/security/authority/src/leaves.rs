@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use rpc::{Follower, Pace, Reader};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -72,6 +72,18 @@ pub struct Leaves {
     signing: watch::Sender<Str>,
     /// Passes new cache entries to the renewal task, once the first leaf has started it. [`LEAVES_MAX`] bounds this queue too.
     renewal_queue: OnceLock<mpsc::UnboundedSender<Arc<Entry>>>,
+    renewals: Mutex<Renewals>,
+}
+
+/// The outcomes of background renewals.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Renewals {
+    /// A new leaf was issued.
+    pub succeeded: u32,
+    /// The CA's rate limit refused the request.
+    pub rate_limited: u32,
+    /// Any other failure.
+    pub failed: u32,
 }
 
 struct Entry {
@@ -94,7 +106,27 @@ impl Leaves {
             entries: Mutex::default(),
             signing: watch::channel(Str::default()).0,
             renewal_queue: OnceLock::new(),
+            renewals: Mutex::default(),
         })
+    }
+
+    /// The earliest expiry among the cached leaves of each service, in Unix seconds. The name of a mesh gateway is empty.
+    pub fn expiries(&self) -> BTreeMap<(Tenancy, Str), i64> {
+        let mut expiries = BTreeMap::new();
+        let entries: Vec<_> = self.entries.lock().values().cloned().collect();
+        for entry in entries {
+            let Some(end) = entry.current.borrow().as_ref().map(|leaf| leaf.cert.valid_before) else {
+                continue;
+            };
+            let earliest = expiries.entry((entry.name.0.clone(), entry.name.1.clone())).or_insert(end);
+            *earliest = end.min(*earliest);
+        }
+        expiries
+    }
+
+    /// Returns the renewals since the previous call.
+    pub fn take_renewals(&self) -> Renewals {
+        std::mem::take(&mut *self.renewals.lock())
     }
 
     /// Returns a service's leaf certificate, and whether it came from the cache. The caller needs `service:write`.
@@ -396,7 +428,9 @@ impl Leaves {
                 if left > CLOCK_CHECK_INTERVAL && !is_old && retry_at.is_none() {
                     continue;
                 }
-                match Box::pin(self.renew(&entry)).await {
+                let renewed = Box::pin(self.renew(&entry)).await;
+                self.count(renewed.as_ref().err());
+                match renewed {
                     Ok(()) => backoff.reset(),
                     Err(error) if Denial::of(&error) == Some(Denial::CaBusy) => {
                         let wait = schedule::next_window(window.elapsed(), self.jitter());
@@ -410,6 +444,16 @@ impl Leaves {
                 }
             }
         }
+    }
+
+    fn count(&self, failure: Option<&RequestError>) {
+        let mut renewals = self.renewals.lock();
+        let count = match failure.map(Denial::of) {
+            None => &mut renewals.succeeded,
+            Some(Some(Denial::CaBusy)) => &mut renewals.rate_limited,
+            Some(_) => &mut renewals.failed,
+        };
+        *count = count.saturating_add(1);
     }
 
     async fn renew(&self, entry: &Entry) -> Result<(), RequestError> {

@@ -494,7 +494,15 @@ async fn the_first_leaf_fails_plainly_and_an_old_one_is_kept() {
     let newer = leaves
         .get(&types::Tenancy::default(), "web", &token, web.cert.index, Duration::from_secs(7200))
         .await;
-    assert!(newer.unwrap().0.cert.index > web.cert.index);
+    let newer = newer.unwrap().0;
+    assert!(newer.cert.index > web.cert.index);
+    let renewals = leaves.take_renewals();
+    assert!(renewals.succeeded == 1 && renewals.rate_limited > 0 && renewals.failed == 0, "{renewals:?}");
+    assert_eq!(leaves.take_renewals(), crate::Renewals::default());
+    assert_eq!(
+        Vec::from_iter(leaves.expiries()),
+        [((types::Tenancy::default(), Str::new("web")), newer.cert.valid_before)]
+    );
     assert!(Csr::parse("x").is_err());
     tasks.shutdown().trigger();
 }

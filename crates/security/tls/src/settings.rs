@@ -20,6 +20,8 @@ pub struct Part {
     pub min_version: Str,
     /// TLS 1.2 cipher suites by their Go names; empty for all that rustls supports.
     pub cipher_suites: Vec<Str>,
+    /// Key exchange groups in order of preference, of `X25519`, `P-256` and `P-384`; empty for all three.
+    pub ecdh_curves: Vec<Str>,
     /// Require client certificates.
     pub verify_incoming: bool,
     /// Connect with TLS and verify the server.

@@ -1,4 +1,4 @@
-//! Versions and cipher suites.
+//! Versions, cipher suites and key exchange groups.
 
 use crate::{
     load::ErrorContext,
@@ -7,7 +7,7 @@ use crate::{
 };
 use rustls::{
     ProtocolVersion, SupportedProtocolVersion,
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, SupportedKxGroup, ring},
     version::{TLS12, TLS13},
 };
 
@@ -26,9 +26,22 @@ pub fn install_default_provider() {
     let _ = ring::default_provider().install_default();
 }
 
-/// Returns a provider limited to the section's cipher suites. TLS 1.3 suites are not configurable.
+fn group(part: &Part, name: &str) -> Result<&'static dyn SupportedKxGroup, LoadError> {
+    match name {
+        "X25519" => Ok(ring::kx_group::X25519),
+        "P-256" => Ok(ring::kx_group::SECP256R1),
+        "P-384" => Ok(ring::kx_group::SECP384R1),
+        _ => Err(ErrorContext(part.name).plain(format!("tls_ecdh_curves: {name} is not supported"))),
+    }
+}
+
+/// Returns a provider limited to the section's groups and cipher suites. TLS 1.3 suites are not configurable.
 pub(crate) fn provider(part: &Part) -> Result<CryptoProvider, LoadError> {
     let mut provider = all();
+    if !part.ecdh_curves.is_empty() {
+        provider.kx_groups =
+            part.ecdh_curves.iter().map(|name| group(part, name)).collect::<Result<_, _>>()?;
+    }
     if part.cipher_suites.is_empty() {
         return Ok(provider);
     }

@@ -182,6 +182,24 @@ async fn servers_and_clients_with_the_same_ca_connect() {
 }
 
 #[tokio::test]
+async fn a_handshake_needs_a_curve_that_both_sides_allow() {
+    let files = Files::new();
+    let agent = |curves: &[&str]| {
+        let mut settings = files.strict("a", "a-server");
+        settings.internal_rpc.ecdh_curves = curves.iter().map(|&name| name.into()).collect();
+        tls(settings)
+    };
+    let curves = ["X25519", "P-256", "P-384"];
+    for ours in curves {
+        assert_eq!(meet(&agent(&[ours]), &agent(&[])).await.1, Ok(true), "{ours}");
+        for theirs in curves {
+            let (server, client) = meet(&agent(&[ours]), &agent(&[theirs])).await;
+            assert_eq!([server.is_ok(), client.is_ok()], [ours == theirs; 2], "{ours} and {theirs}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn both_sides_report_the_rejection_reason() {
     let files = Files::new();
     let server = tls(files.strict("a", "a-server"));
@@ -392,6 +410,7 @@ fn load_errors_name_the_setting_and_file() {
             "Error loading from CAPath: no CAs found",
         ),
         (fail(&|p| (p.ca_file, p.ca_path) = (None, Some(files.0.path().into()))), "failed to parse PEM "),
+        (fail(&|p| p.ecdh_curves = vec!["P-521".into()]), "tls_ecdh_curves: P-521"),
         (fail(&|p| p.cipher_suites = vec!["TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA".into()]), "tls_cipher_suites"),
     ];
     for (error, text) in texts {

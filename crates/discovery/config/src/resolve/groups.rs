@@ -3,8 +3,9 @@
 use super::{Reader, addresses::Expander};
 use crate::merge::Value;
 use crate::settings::{
-    AclSettings, AclTokens, AutopilotSettings, CheckSettings, ConnectSettings, GossipSettings, GossipTiming,
-    JoinSettings, LogSettings, ProcessSettings, RaftLogStore, RaftSettings, RpcSettings, TelemetrySettings,
+    AclSettings, AclTokens, AutopilotSettings, CertificateTelemetry, CheckSettings, ConnectSettings,
+    GossipSettings, GossipTiming, JoinSettings, LogSettings, ProcessSettings, RaftLogStore, RaftSettings,
+    RpcSettings, TelemetrySettings,
 };
 use std::{path::PathBuf, time::Duration};
 use types::{SecretToken, Str};
@@ -256,6 +257,23 @@ pub(super) fn telemetry(r: &Reader<'_>) -> TelemetrySettings {
         dogstatsd_tags: r.texts("telemetry.dogstatsd_tags"),
         enable_host_metrics: r.bool("telemetry.enable_host_metrics", false),
         retry_failed_connection: r.bool("telemetry.retry_failed_connection", true),
+        certificate: CertificateTelemetry {
+            disabled: !r.bool("telemetry.certificate.enabled", true),
+            critical_days: r.u32("telemetry.certificate.critical_threshold_days", 0),
+            warning_days: r.u32("telemetry.certificate.warning_threshold_days", 0),
+            info_days: r.u32("telemetry.certificate.info_threshold_days", 0),
+            exclude_auto_renewable: r.bool("telemetry.certificate.exclude_auto_renewable", false),
+        },
+    }
+}
+
+/// Validates the values of newer Consul settings that have no effect.
+pub(super) fn validate_unused(r: &Reader<'_>) {
+    r.duration("telemetry.certificate.cache_duration", Duration::ZERO);
+    if let Some(Value::Any(serde_json::Value::Object(gates))) = r.get("feature_gates.bootstrap") {
+        for (name, _) in gates.iter().filter(|(_, enabled)| !enabled.is_boolean()) {
+            r.error(format!("feature_gates.bootstrap: {} must be true or false", crate::quote(name)));
+        }
     }
 }
 

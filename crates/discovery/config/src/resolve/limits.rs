@@ -54,6 +54,14 @@ pub(super) fn dns(r: &Reader<'_>, recursors: Vec<Str>) -> DnsSettings {
     }
 }
 
+/// Reads a timeout. Zero is the same as leaving it out.
+fn timeout(r: &Reader<'_>, path: &str) -> Option<Duration> {
+    if api::duration::parse_ns(r.text(path)).is_ok_and(|ns| ns < 0) {
+        r.error(format!("{path}: must not be negative"));
+    }
+    Some(r.duration(path, Duration::ZERO)).filter(|limit| !limit.is_zero())
+}
+
 pub(super) fn http(r: &Reader<'_>) -> HttpSettings {
     let (allow_write_from, bad) = r.cidrs("http_config.allow_write_http_from");
     for text in bad {
@@ -67,6 +75,11 @@ pub(super) fn http(r: &Reader<'_>) -> HttpSettings {
         max_header_bytes: r.unsigned("http_config.max_header_bytes", 0),
         max_conns_per_client: r.u32("limits.http_max_conns_per_client", 200),
         https_handshake_timeout: r.duration("limits.https_handshake_timeout", Duration::from_secs(5)),
+        read_header_timeout: timeout(r, "http_config.read_header_timeout"),
+        read_timeout: timeout(r, "http_config.read_timeout"),
+        write_timeout: timeout(r, "http_config.write_timeout"),
+        idle_timeout: timeout(r, "http_config.idle_timeout"),
+        validate_kv_keys: !r.bool("disable_kv_key_validation", true),
         default_query_time: r.duration("default_query_time", Duration::from_secs(300)),
         max_query_time: r.duration("max_query_time", Duration::from_secs(600)),
         discovery_max_stale: r.duration("discovery_max_stale", Duration::ZERO),
@@ -89,6 +102,8 @@ pub(super) fn limits(r: &Reader<'_>) -> LimitSettings {
     LimitSettings {
         kv_max_value_size: r.unsigned("limits.kv_max_value_size", 512 * 1024),
         txn_max_req_len: r.unsigned("limits.txn_max_req_len", 512 * 1024),
+        http_max_request_body_size: r.unsigned("limits.http_max_request_body_size", 0),
+        grpc_max_conns_per_client: r.u32("limits.grpc_max_conns_per_client", 0),
         request_mode,
         read_rate: r.rate("limits.request_limits.read_rate", None),
         write_rate: r.rate("limits.request_limits.write_rate", None),

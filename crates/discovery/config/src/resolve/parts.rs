@@ -60,6 +60,7 @@ pub(super) fn config(
         experiments: r.texts("experiments"),
         written,
     };
+    groups::validate_unused(r);
     rules::validate(r, env, &config, bootstrap_expect)?;
     let errors = r.take_errors();
     if !errors.is_empty() {

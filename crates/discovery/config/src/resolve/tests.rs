@@ -249,6 +249,45 @@ fn every_key_is_read_or_listed_as_ineffective() {
 }
 
 #[test]
+fn curves_are_inherited_and_keep_their_order() {
+    let text = r#"tls {
+        defaults { tls_ecdh_curves = "P-384, P-521,X25519,P-384" }
+        grpc { tls_ecdh_curves = "P-256" }
+        https { tls_ecdh_curves = "" }
+    }"#;
+    let tls = built(&[BASE, text], &[]).tls;
+    assert_eq!(tls.internal_rpc.ecdh_curves, ["P-384", "X25519"]);
+    assert_eq!(tls.grpc.ecdh_curves, ["P-256"]);
+    assert!(tls.https.ecdh_curves.is_empty());
+}
+
+#[test]
+fn a_bad_value_of_a_newer_consul_key_names_the_key() {
+    for (key, value) in [
+        ("disable_kv_key_validation", r#""perhaps""#),
+        ("feature_gates.bootstrap", r#"{ "localized-dns" = "on" }"#),
+        ("http_config.idle_timeout", r#""-1s""#),
+        ("http_config.read_header_timeout", r#""10""#),
+        ("http_config.read_timeout", r#""soon""#),
+        ("http_config.write_timeout", "[]"),
+        ("limits.grpc_max_conns_per_client", r#""many""#),
+        ("limits.http_max_request_body_size", "-1"),
+        ("telemetry.certificate.cache_duration", r#""5""#),
+        ("telemetry.certificate.warning_threshold_days", "-1"),
+        ("tls.defaults.tls_ecdh_curves", r#""X25519MLKEM768""#),
+        ("tls.grpc.tls_ecdh_curves", r#""X25519,P256""#),
+        ("tls.https.tls_ecdh_curves", r#"",""#),
+        ("tls.internal_rpc.tls_ecdh_curves", r#""P-521""#),
+    ] {
+        let (blocks, name) = key.rsplit_once('.').unwrap_or(("", key));
+        let blocks = blocks.rsplit_terminator('.');
+        let text = blocks.fold(format!("{name} = {value}"), |inner, block| format!("{block} {{ {inner} }}"));
+        let error = refused(&[BASE, &text], &[]);
+        assert!(error.contains(key) && !error.contains("invalid config key"), "{text}: {error}");
+    }
+}
+
+#[test]
 fn a_setting_without_effect_logs_one_warning() {
     for (setting, name) in [
         ("segment_limit = 8", "segment_limit"),
@@ -256,6 +295,12 @@ fn a_setting_without_effect_logs_one_warning() {
         ("ports { proxy_max_port = 30000 }", "ports.proxy_max_port"),
         ("enable_central_service_config = false", "enable_central_service_config"),
         ("disable_update_check = false", "disable_update_check"),
+        (r#"feature_gates { bootstrap = { "localized-dns" = true } }"#, "feature_gates"),
+        (r#"telemetry { certificate { cache_duration = "5m" } }"#, "telemetry.certificate.cache_duration"),
+        (
+            r#"tls { defaults { tls_ecdh_curves = "X25519MLKEM768,X25519" } }"#,
+            "tls.defaults.tls_ecdh_curves: Praetor does not support X25519MLKEM768, and uses only X25519",
+        ),
         ("ae_interval = \"5s\"", "ae_interval"),
         ("peering { test_allow_peer_registrations = true }", "peering.test_allow_peer_registrations"),
         ("tls { defaults { tls_min_version = \"TLSv1_0\" } }", "tls.defaults.tls_min_version"),

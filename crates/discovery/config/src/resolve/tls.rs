@@ -20,6 +20,10 @@ const SUITES: &[&str] = &[
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
+const CURVES: [&str; 3] = ["X25519", "P-256", "P-384"];
+/// Consul also has these.
+const UNSUPPORTED_CURVES: [&str; 2] = ["X25519MLKEM768", "P-521"];
+
 /// Rejects keys in a `tls` stanza that does not support them.
 fn misplaced(r: &Reader<'_>) -> Result<(), ConfigError> {
     for part in ["defaults", "internal_rpc", "https"] {
@@ -80,6 +84,34 @@ fn suites(r: &Reader<'_>, path: &str) -> Vec<Str> {
     out
 }
 
+/// Reads the supported groups of a list. Without the others, the agent still uses only what the list allows.
+fn curves(r: &Reader<'_>, path: &str) -> Vec<Str> {
+    let (mut supported, mut unsupported) = (Vec::new(), Vec::new());
+    for name in r.filled(path).into_iter().flat_map(|list| list.split(',')).map(str::trim) {
+        if UNSUPPORTED_CURVES.contains(&name) {
+            unsupported.push(name);
+        } else if !CURVES.contains(&name) {
+            r.error(format!(
+                "{path}: invalid curve {}; {}",
+                crate::quote(name),
+                crate::hint::one_of(name, &CURVES)
+            ));
+            return Vec::new();
+        } else if !supported.contains(&name) {
+            supported.push(name);
+        }
+    }
+    if !unsupported.is_empty() {
+        let problem = format!("{path}: Praetor does not support {}", unsupported.join(" or "));
+        if supported.is_empty() {
+            r.error(format!("{problem}; add one of {}", CURVES.join(", ")));
+        } else {
+            r.warn(format!("{problem}, and uses only {}", supported.join(", ")));
+        }
+    }
+    supported.into_iter().map(Str::new).collect()
+}
+
 fn listener(r: &Reader<'_>, part: &str) -> TlsListener {
     let file = |key: &str| r.filled(&owner(r, part, key)).map(PathBuf::from);
     let min_version = version(r, &owner(r, part, "tls_min_version"));
@@ -101,6 +133,7 @@ fn listener(r: &Reader<'_>, part: &str) -> TlsListener {
         key_file: file("key_file"),
         min_version,
         cipher_suites,
+        ecdh_curves: curves(r, &owner(r, part, "tls_ecdh_curves")),
         verify_incoming: r.bool(&owner(r, part, "verify_incoming"), false),
         verify_outgoing: part != "grpc" && r.bool(&owner(r, part, "verify_outgoing"), false),
         use_auto_cert: r.bool(&format!("tls.{part}.use_auto_cert"), false),

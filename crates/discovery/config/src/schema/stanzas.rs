@@ -231,13 +231,19 @@ pub(super) const GOSSIP: &[Field] = &[
 pub(super) const HTTP_CONFIG: &[Field] = &[
     key("allow_write_http_from", TextList),
     key("block_endpoints", TextList),
+    key("idle_timeout", Duration),
     key("max_header_bytes", Int),
+    key("read_header_timeout", Duration),
+    key("read_timeout", Duration),
     key("response_headers", TextMap),
     key("use_cache", Bool),
+    key("write_timeout", Duration),
 ];
 
 pub(super) const LIMITS: &[Field] = &[
+    key("grpc_max_conns_per_client", Int),
     with("http_max_conns_per_client", Int, Reload),
+    key("http_max_request_body_size", Uint),
     key("https_handshake_timeout", Duration),
     key("kv_max_value_size", Uint),
     with(
@@ -382,7 +388,17 @@ const UPSTREAM: &[Field] = &[
     key("mesh_gateway", Stanza(&[key("mode", Text)])),
 ];
 
+const CERTIFICATE_TELEMETRY: &[Field] = &[
+    key("cache_duration", Duration),
+    key("critical_threshold_days", Uint),
+    key("enabled", Bool),
+    key("exclude_auto_renewable", Bool),
+    key("info_threshold_days", Uint),
+    key("warning_threshold_days", Uint),
+];
+
 pub(super) const TELEMETRY: &[Field] = &[
+    key("certificate", Stanza(CERTIFICATE_TELEMETRY)),
     key("circonus_api_app", Text),
     key("circonus_api_token", Text),
     key("circonus_api_url", Text),
@@ -417,6 +433,7 @@ pub const TLS_LISTENER: &[Field] = &[
     key("cert_file", Text),
     key("key_file", Text),
     key("tls_cipher_suites", Text),
+    key("tls_ecdh_curves", Text),
     key("tls_min_version", Text),
     key("use_auto_cert", Bool),
     key("verify_incoming", Bool),

@@ -122,6 +122,23 @@ pub struct TelemetrySettings {
     pub enable_host_metrics: bool,
     /// Retry sinks that fail at start.
     pub retry_failed_connection: bool,
+    /// Reports on the expiry of certificates.
+    pub certificate: CertificateTelemetry,
+}
+
+/// Reports on the expiry of certificates. A threshold is in days before the expiry, and 0 if it is unset.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct CertificateTelemetry {
+    /// No gauges and no logs.
+    pub disabled: bool,
+    /// Log an error.
+    pub critical_days: u32,
+    /// Log a warning.
+    pub warning_days: u32,
+    /// Log a notice.
+    pub info_days: u32,
+    /// Log nothing about a certificate that the agent renews.
+    pub exclude_auto_renewable: bool,
 }
 
 /// Log output.

@@ -75,6 +75,16 @@ pub struct HttpSettings {
     pub max_conns_per_client: u32,
     /// TLS handshake.
     pub https_handshake_timeout: Duration,
+    /// Time to send a request's headers; `None` = the built-in limit.
+    pub read_header_timeout: Option<Duration>,
+    /// Time to send a request's body; `None` = the built-in limit.
+    pub read_timeout: Option<Duration>,
+    /// Time to take a response; `None` = no limit.
+    pub write_timeout: Option<Duration>,
+    /// Time between requests on a connection; `None` = no limit.
+    pub idle_timeout: Option<Duration>,
+    /// Refuse writes to keys that are unsafe as paths.
+    pub validate_kv_keys: bool,
     /// Wait of a blocking query that names none.
     pub default_query_time: Duration,
     /// Longest wait.
@@ -105,6 +115,10 @@ pub struct LimitSettings {
     pub kv_max_value_size: u64,
     /// Largest transaction body.
     pub txn_max_req_len: u64,
+    /// Largest body of any request but a restore; 0 = the built-in limits.
+    pub http_max_request_body_size: u64,
+    /// gRPC connections per source address; 0 = no limit.
+    pub grpc_max_conns_per_client: u32,
     /// Server-wide limits.
     pub request_mode: RequestLimitMode,
     /// Reads a second; `None` = no limit.

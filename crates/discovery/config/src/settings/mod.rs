@@ -11,8 +11,8 @@ mod raft;
 mod tls;
 
 pub use agent::{
-    AclSettings, AclTokens, AuditSink, CheckSettings, ExternalCheckSettings, LogSettings, NodeSettings,
-    ProcessSettings, TelemetrySettings, WatchDefinition,
+    AclSettings, AclTokens, AuditSink, CertificateTelemetry, CheckSettings, ExternalCheckSettings,
+    LogSettings, NodeSettings, ProcessSettings, TelemetrySettings, WatchDefinition,
 };
 pub(crate) use gossip::redacted;
 pub use gossip::{GossipSettings, GossipTiming, JoinSettings};

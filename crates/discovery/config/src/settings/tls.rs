@@ -18,6 +18,8 @@ pub struct TlsListener {
     pub min_version: Str,
     /// Cipher suites; empty = the library's.
     pub cipher_suites: Vec<Str>,
+    /// Key exchange groups in order of preference; empty = the library's.
+    pub ecdh_curves: Vec<Str>,
     /// Demand a client certificate.
     pub verify_incoming: bool,
     /// Use TLS and verify the other side.

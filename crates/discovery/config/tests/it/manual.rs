@@ -30,6 +30,7 @@ const NOT_NEEDED: &[&str] = &[
     "rpc",
     "segment_limit",
     "server_name",
+    "telemetry.certificate.cache_duration",
     "telemetry.disable_per_tenancy_usage_metrics",
 ];
 

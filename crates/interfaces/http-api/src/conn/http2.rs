@@ -2,6 +2,7 @@
 
 use super::{closing, guarded, incoming::Incoming, oversized_head, posts_to_read, waits_unparked};
 use crate::{
+    HttpConfig,
     accept::Io,
     dispatch::{Dispatcher, answer},
     heads::{HEAD_MAX, Target},
@@ -33,6 +34,9 @@ use tokio::{
 /// How long to wait for the client to close after the last frame. It sends WINDOW_UPDATE frames while it reads, and a closed socket would
 /// answer with a TCP reset, which discards the unsent responses.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+const KEEPALIVE: Keepalive =
+    Keepalive { interval: Duration::from_secs(120), timeout: Duration::from_secs(120) };
 
 const TOO_MANY: &str = "Too many concurrent requests from this address (limits.http_max_conns_per_client).\n";
 const AGENT_FULL: &str = "Too many concurrent requests on this agent.\n";
@@ -75,13 +79,12 @@ struct Slot {
 
 impl Connection {
     async fn serve(self: Arc<Self>, io: &mut Box<dyn Io>) -> Result<(), ServeError> {
-        let read_timeout = self.dispatcher.shared.config.load().header_read_timeout;
-        let keepalive = Keepalive { interval: read_timeout, timeout: read_timeout };
+        let HttpConfig { write_timeout, idle_timeout, .. } = **self.dispatcher.shared.config.load();
         let handler = |request: Request<_>| self.clone().call(request.map(Incoming::Http2));
         http2_server::serve(
             io,
-            Port::Https { head_bytes: HEAD_MAX },
-            keepalive,
+            Port::Https { head_bytes: HEAD_MAX, write_timeout, idle_timeout },
+            KEEPALIVE,
             self.shutdown.wait(),
             handler,
         )

@@ -44,19 +44,41 @@ pub(super) struct Transport {
     governor: Arc<Governor>,
     output: Output,
     stall: Stall,
+    write_timeout: Option<Duration>,
+    /// Runs from the first blocked write of a response until it is flushed.
+    write_deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl Transport {
-    pub(super) fn new(stream: Heads<Box<dyn Io>>, governor: Arc<Governor>) -> Self {
+    pub(super) fn new(
+        stream: Heads<Box<dyn Io>>,
+        governor: Arc<Governor>,
+        write_timeout: Option<Duration>,
+    ) -> Self {
         let (output, stall) = Default::default();
-        Self { stream, unread: Bytes::new(), sent_ahead: 0, probe: None, governor, output, stall }
+        Self {
+            stream,
+            unread: Bytes::new(),
+            sent_ahead: 0,
+            probe: None,
+            governor,
+            output,
+            stall,
+            write_timeout,
+            write_deadline: None,
+        }
     }
 
-    /// Fails an output operation once the client has taken nothing for too long.
+    /// Fails an output operation once the client has taken nothing for too long, or has used up the write timeout.
     fn watch<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if polled.is_ready() {
             self.stall.clear();
             return polled;
+        }
+        if let Some(limit) = self.write_timeout.filter(|_| self.output == Output::Response)
+            && self.write_deadline.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx).is_ready()
+        {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         self.stall.poll_expired(cx, &self.governor, self.output).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
@@ -142,6 +164,9 @@ impl AsyncWrite for Transport {
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_flush(cx);
+        if polled.is_ready() {
+            self.write_deadline = None;
+        }
         self.watch(cx, polled)
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -60,6 +60,9 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, value: Bytes) -> BoxFuture<'a, Result<Re
     Box::pin(async move {
         let key = Str::new(ctx.required_tail(NO_KEY)?);
         refuse_conflict(ctx, &["cas", "acquire", "release"])?;
+        if !ctx.params.has("release") {
+            validate_written_key(ctx, &key)?;
+        }
         let flags = match ctx.params.get("flags") {
             "" if !ctx.params.has("flags") => 0,
             _ => number(ctx, "flags")?,
@@ -125,6 +128,25 @@ fn ttl_ms(ctx: &Ctx<'_>) -> Result<Option<u64>, HttpError> {
     } else {
         Err(bad("it must be between 1s and 87600h"))
     }
+}
+
+/// Refuses a key that is unsafe as a path, if the agent is configured to. Only writes are checked, so that no stored key is out of reach.
+pub(super) fn validate_written_key(ctx: &Ctx<'_>, key: &str) -> Result<(), HttpError> {
+    if !ctx.config.validate_kv_keys {
+        return Ok(());
+    }
+    let decoded = key.to_ascii_lowercase().replace("%2f", "/").replace("%2e", ".");
+    let problem = if decoded.split('/').any(|segment| segment == "..") {
+        "has a \"..\" segment"
+    } else if key.trim() != key {
+        "starts or ends with white space"
+    } else {
+        return Ok(());
+    };
+    let key = api::decode::quote(key);
+    Err(HttpError::bad_request(format!(
+        "Invalid key {key}: it {problem}, and disable_kv_key_validation is false"
+    )))
 }
 
 fn refuse_conflict(ctx: &Ctx<'_>, names: &[&str]) -> Result<(), HttpError> {

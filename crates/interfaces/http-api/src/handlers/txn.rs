@@ -1,6 +1,6 @@
 //! The handler for transactions, `PUT /v1/txn`.
 
-use super::common::ReplyFuture;
+use super::{common::ReplyFuture, kv::validate_written_key};
 use crate::{
     context::Ctx,
     error::{HttpError, bounded},
@@ -28,6 +28,11 @@ pub(crate) fn run<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
             return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text));
         }
         values_fit(ctx, &ops)?;
+        for op in &ops {
+            if let TxnOp::Kv { verb: KvVerb::Set | KvVerb::Cas | KvVerb::Lock, key, .. } = op {
+                validate_written_key(ctx, key)?;
+            }
+        }
         if ops.iter().any(TxnOp::writes) { write(ctx, ops).await } else { read(ctx, ops).await }
     })
 }

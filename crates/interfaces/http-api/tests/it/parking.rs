@@ -279,6 +279,30 @@ async fn an_idle_connection_outlasts_the_header_timeout() {
 }
 
 #[tokio::test]
+async fn the_idle_timeout_closes_a_connection_only_after_its_response() {
+    let limit = Duration::from_millis(300);
+    for header_read_timeout in [limit / 2, limit * 1000] {
+        let config = HttpConfig {
+            header_read_timeout,
+            idle_timeout: Some(limit),
+            write_timeout: Some(limit),
+            ..HttpConfig::default()
+        };
+        let s = Running::start(config).await;
+        for (path, wait) in
+            [("/v1/status/leader", Duration::ZERO), ("/v1/kv/a?index=5&wait=600ms", limit * 2)]
+        {
+            let begun = tokio::time::Instant::now();
+            let mut c = s.connect().await;
+            c.send("GET", path, &[], b"").await;
+            assert_eq!(c.answer(false).await.status, 200, "{path}");
+            assert!(c.rest().await.is_empty());
+            assert!(begun.elapsed() >= wait + limit, "{path}: {:?}", begun.elapsed());
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_shutdown_answers_parked_connections_and_closes_idle_ones() {
     let hour = Duration::from_secs(3600);
     let config = HttpConfig { drain_timeout: hour, header_read_timeout: hour, ..HttpConfig::default() };
