@@ -155,7 +155,8 @@ def new_root(w: World, days: int, age_days: int) -> dict[str, Any]:
 @contextmanager
 def rotated_key(w: World) -> Iterator[None]:
     """Lets the agents use a new gossip key, as soon as gossip has given up on those that cannot get it."""
-    old, new = next(iter(w.api("s1", "GET", "operator/keyring")[0]["Keys"])), w.run("praetor", "keygen").strip()
+    (old,) = wait_for("keyring", lambda: w.api("s1", "GET", "operator/keyring"))[0]["Keys"]
+    new = w.run("praetor", "keygen").strip()
 
     def change(method: str, key: str) -> None:
         wait_for("change of the keyring", lambda: w.api("s1", method, "operator/keyring", {"Key": key}) is None)
@@ -455,7 +456,7 @@ def replication_token_unset(w: World, _: Random) -> Steps:
     w.start("t1")
     yield Expected("replication-token-missing", ["t1"])
     path.write_text(before)
-    w.api("t1", "PUT", "agent/token/replication", {"Token": w.token})
+    w.api("t1", "PUT", "agent/token/replication", {"Token": re.findall(r'replication = "(.+)"', before)[0]})
 
 
 @fault
@@ -566,9 +567,13 @@ def backup_of_another_cluster_restored(w: World, _: Random) -> Steps:
     w.snapshot("extra", "save", "twin.snap")
     w.remove_twin()
     w.snapshot("s1", "save", "own.snap")
+    # The peer would be told that its peering is deleted, which no restore undoes.
+    w.stop("peer")
     w.snapshot("s1", "restore", "twin.snap")
     yield Expected("replication-held", ["t1", "another cluster"])
     w.snapshot("s1", "restore", "own.snap")
+    w.start_peer()
+    wait_for("stream to the peer", lambda: w.api("peer", "GET", "peering/dc1")["State"] == "ACTIVE")
 
 
 @fault
