@@ -28,14 +28,16 @@ impl Store {
         let table = self.catalog.nodes.get(&Scope::new(tenancy, peer).of_nodes())?;
         table.rows.get(&fold(node)).map(|row| &**row)
     }
-    /// The `control-plane-request-limit` entries.
+    /// The `control-plane-request-limit` and `rate-limit` entries.
     pub fn request_limits(&self) -> Vec<Arc<ConfigEntry>> {
         let table = self.entry_table(&Tenancy::default());
-        table.into_iter().flat_map(|table| table.list(Some(EntryKind::RequestLimit))).cloned().collect()
+        let of_kind = |kind| table.into_iter().flat_map(move |table| table.list(Some(kind)));
+        of_kind(EntryKind::RequestLimit).chain(of_kind(EntryKind::RateLimit)).cloned().collect()
     }
     /// Returns a Raft index that changes whenever the result of [`Self::request_limits`] does.
     pub fn request_limits_index(&self) -> u64 {
-        self.topic_index(&Topic::ConfigKind(Tenancy::default(), EntryKind::RequestLimit))
+        let index = |kind| self.topic_index(&Topic::ConfigKind(Tenancy::default(), kind));
+        index(EntryKind::RequestLimit).max(index(EntryKind::RateLimit))
     }
     /// The node of this name.
     pub fn node(&self, tenancy: &Tenancy, peer: &PeerName, node: &str) -> Option<&Arc<Node>> {

@@ -210,6 +210,8 @@ fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
         | EntryBody::TcpRoute(_)
         | EntryBody::InlineCertificate(_)
         | EntryBody::RequestLimit(_)
+        | EntryBody::RateLimit(_)
+        | EntryBody::ProductUsage(_)
         | EntryBody::FileSystemCertificate(_) => {}
     }
 }

@@ -415,6 +415,10 @@ spec:
                         items:
                           type: string
                         type: array
+                      ecdhCurves:
+                        items:
+                          type: string
+                        type: array
                       tlsMaxVersion:
                         type: string
                       tlsMinVersion:
@@ -424,6 +428,10 @@ spec:
                   outgoing:
                     properties:
                       cipherSuites:
+                        items:
+                          type: string
+                        type: array
+                      ecdhCurves:
                         items:
                           type: string
                         type: array
@@ -1129,6 +1137,8 @@ spec:
                 type: integer
               maxInboundConnections:
                 type: integer
+              maxRequestHeadersKB:
+                type: integer
               meshDestinationsOnly:
                 type: boolean
               meshGateway:
@@ -1215,6 +1225,26 @@ spec:
                             type: integer
                           maxPendingRequests:
                             type: integer
+                          passiveHealthCheck:
+                            properties:
+                              baseEjectionTime:
+                                type: string
+                              consecutive5xx:
+                                type: integer
+                              consecutiveGatewayFailure:
+                                type: integer
+                              enforcingConsecutive5xx:
+                                type: integer
+                              enforcingConsecutiveGatewayFailure:
+                                type: integer
+                              interval:
+                                type: string
+                              maxEjectionPercent:
+                                type: integer
+                              maxFailures:
+                                type: integer
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                       meshGateway:
@@ -1233,7 +1263,13 @@ spec:
                         properties:
                           baseEjectionTime:
                             type: string
+                          consecutive5xx:
+                            type: integer
+                          consecutiveGatewayFailure:
+                            type: integer
                           enforcingConsecutive5xx:
+                            type: integer
+                          enforcingConsecutiveGatewayFailure:
                             type: integer
                           interval:
                             type: string
@@ -1268,6 +1304,26 @@ spec:
                               type: integer
                             maxPendingRequests:
                               type: integer
+                            passiveHealthCheck:
+                              properties:
+                                baseEjectionTime:
+                                  type: string
+                                consecutive5xx:
+                                  type: integer
+                                consecutiveGatewayFailure:
+                                  type: integer
+                                enforcingConsecutive5xx:
+                                  type: integer
+                                enforcingConsecutiveGatewayFailure:
+                                  type: integer
+                                interval:
+                                  type: string
+                                maxEjectionPercent:
+                                  type: integer
+                                maxFailures:
+                                  type: integer
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                         meshGateway:
@@ -1286,7 +1342,13 @@ spec:
                           properties:
                             baseEjectionTime:
                               type: string
+                            consecutive5xx:
+                              type: integer
+                            consecutiveGatewayFailure:
+                              type: integer
                             enforcingConsecutive5xx:
+                              type: integer
+                            enforcingConsecutiveGatewayFailure:
                               type: integer
                             interval:
                               type: string
@@ -2838,7 +2900,13 @@ spec:
                     properties:
                       baseEjectionTime:
                         type: string
+                      consecutive5xx:
+                        type: integer
+                      consecutiveGatewayFailure:
+                        type: integer
                       enforcingConsecutive5xx:
+                        type: integer
+                      enforcingConsecutiveGatewayFailure:
                         type: integer
                       interval:
                         type: string
@@ -2884,7 +2952,13 @@ spec:
                             properties:
                               baseEjectionTime:
                                 type: string
+                              consecutive5xx:
+                                type: integer
+                              consecutiveGatewayFailure:
+                                type: integer
                               enforcingConsecutive5xx:
+                                type: integer
+                              enforcingConsecutiveGatewayFailure:
                                 type: integer
                               interval:
                                 type: string

@@ -106,7 +106,7 @@ fn unknown_fields_are_refused_only_when_set() -> Result<()> {
     for (path, body) in [
         (
             "/v1/config",
-            r#"{"Kind":"api-gateway","Name":"gw","TLS":{"Enabled":?},"Listeners":[{"Name":"l","Port":1,"Protocol":"tcp"}]}"#,
+            r#"{"Kind":"api-gateway","Name":"gw","ExtAuthz":{"Enabled":?},"Listeners":[{"Name":"l","Port":1,"Protocol":"tcp"}]}"#,
         ),
         (
             "/v1/config",
@@ -152,5 +152,34 @@ fn a_status_change_gives_a_new_index_for_check_and_set() -> Result<()> {
     for (cas, expected) in [(cas, false), (index(&get(node, ROUTE))?, true)] {
         assert_eq!(send(node, "DELETE", &format!("{ROUTE}?cas={cas}"), &Value::Null)?, expected);
     }
+    Ok(())
+}
+
+#[test]
+fn a_token_keeps_its_name_until_an_update_changes_it() -> Result<()> {
+    let cluster = start(r#"acl { enabled = true, tokens { initial_management = "root" } }"#)?;
+    let node = &cluster.nodes[0];
+    let put = |path: &str, body: Value| send(node, "PUT", &format!("acl/token{path}?token=root"), &body);
+    let (created, _) = wait_for("ACLs", || put("", json!({ "Name": "deploy" })).ok())?;
+    let id = created["AccessorID"].as_str().context("no AccessorID")?;
+    assert_eq!(created["Name"], "deploy");
+    assert_eq!(put(&format!("/{id}/clone"), json!({}))?["Name"], "deploy");
+    put(&format!("/{id}"), json!({ "Name": "release" }))?;
+    assert_eq!(get(node, &format!("acl/token/{id}?token=root"))["Name"], "release");
+    Ok(())
+}
+
+#[test]
+fn a_rate_limit_entry_that_admits_no_write_can_be_changed_and_deleted() -> Result<()> {
+    let cluster = start("")?;
+    let node = &cluster.nodes[0];
+    let entry =
+        json!({ "Kind": "rate-limit", "Name": "global", "config": { "WriteRate": 0, "priority": true } });
+    for _ in 0..2 {
+        send(node, "PUT", "config", &entry)?;
+        assert_eq!(node.call("PUT", "/v1/kv/k", "v").status, 429);
+    }
+    send(node, "DELETE", "config/rate-limit/global", &Value::Null)?;
+    assert_eq!(node.call("PUT", "/v1/kv/k", "v").status, 200);
     Ok(())
 }

@@ -257,6 +257,7 @@ impl AclTable {
                 return reject(format!("Cannot change expiration time of {accessor}"));
             }
             token = AclToken {
+                name: token.name,
                 description: token.description,
                 grants: token.grants,
                 roles: token.roles,

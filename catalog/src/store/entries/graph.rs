@@ -300,6 +300,8 @@ impl<'a> GraphChecker<'a> {
             }
             EntryKind::Mesh
             | EntryKind::RequestLimit
+            | EntryKind::RateLimit
+            | EntryKind::ProductUsage
             | EntryKind::JwtProvider
             | EntryKind::ExportedServices
             | EntryKind::ApiGateway

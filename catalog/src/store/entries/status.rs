@@ -105,6 +105,8 @@ impl<'a> StatusReader<'a> {
             | EntryBody::BoundApiGateway(_)
             | EntryBody::InlineCertificate(_)
             | EntryBody::RequestLimit(_)
+            | EntryBody::RateLimit(_)
+            | EntryBody::ProductUsage(_)
             | EntryBody::FileSystemCertificate(_) => return None,
         }
         out.index.modify = self.tracker.highest.get();

@@ -115,6 +115,10 @@ extensible! {
         /// Raft create and modify indexes.
         pub index: RaftIndex,
     }
+    added {
+        /// A label for people. It need not be unique.
+        pub name: Str => optional(1, format = 6),
+    }
     named by accessor
 }
 
@@ -203,6 +207,10 @@ extensible! {
         pub tenancy: Tenancy,
         /// Raft create and modify indexes.
         pub index: RaftIndex,
+    }
+    added {
+        /// The name of the tokens that it creates, with `${…}` interpolation.
+        pub token_name_format: Str => optional(1, format = 6),
     }
     named by name
 }
@@ -402,7 +410,7 @@ pub enum TokenPurpose {
     /// Creates a token.
     #[default]
     Create,
-    /// Updates a token's description and permissions.
+    /// Updates a token's name, description and permissions.
     Update,
     /// Creates a token for an identity that an auth method has verified.
     Login,

@@ -13,6 +13,7 @@ mod gateway;
 mod intention;
 mod jwt;
 mod mesh;
+mod product_usage;
 mod request_limit;
 mod restricted;
 mod service;
@@ -29,6 +30,7 @@ pub use gateway::*;
 pub use intention::*;
 pub use jwt::*;
 pub use mesh::*;
+pub use product_usage::*;
 pub use request_limit::*;
 pub use service::*;
 pub use service_links::{LinkField, ServiceLink};
@@ -159,12 +161,20 @@ kinds! {
     FileSystemCertificate(Certificate) = "file-system-certificate";
     /// Request rates per source address and per token.
     RequestLimit(RequestLimit) = "control-plane-request-limit";
+    /// Request rates of each server, for all clients together.
+    RateLimit(RateLimit) = "rate-limit";
+    /// Consul's usage reports, which Praetor never sends.
+    ProductUsage(ProductUsage) = "product-usage";
 }
 
 impl EntryKind {
     /// Parses a kind's name in the API.
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|k| k.as_str() == word)
+    }
+    /// Whether entries of this kind limit the requests to the servers.
+    pub fn limits_requests(self) -> bool {
+        matches!(self, Self::RequestLimit | Self::RateLimit)
     }
     /// Whether entries of this kind have a name. Only the singleton `mesh` entry has none.
     pub fn is_named(self) -> bool {
@@ -252,6 +262,8 @@ impl ConfigEntry {
             | EntryBody::TcpRoute(_)
             | EntryBody::InlineCertificate(_)
             | EntryBody::RequestLimit(_)
+            | EntryBody::RateLimit(_)
+            | EntryBody::ProductUsage(_)
             | EntryBody::FileSystemCertificate(_) => self.services().any(ServiceRef::has_explicit_tenancy),
         };
         self.kind().format().max(if with_owner { 2 } else { FIRST })
@@ -328,6 +340,8 @@ impl ConfigEntry {
             | EntryBody::BoundApiGateway(_)
             | EntryBody::InlineCertificate(_)
             | EntryBody::RequestLimit(_)
+            | EntryBody::RateLimit(_)
+            | EntryBody::ProductUsage(_)
             | EntryBody::FileSystemCertificate(_) => Vec::new(),
         };
         found.into_iter()
@@ -364,6 +378,8 @@ impl ConfigEntry {
             | EntryBody::TcpRoute(_)
             | EntryBody::InlineCertificate(_)
             | EntryBody::RequestLimit(_)
+            | EntryBody::RateLimit(_)
+            | EntryBody::ProductUsage(_)
             | EntryBody::FileSystemCertificate(_) => self.services().any(ServiceRef::has_explicit_tenancy),
         };
         names || !self.tenancy.is_default()

@@ -103,12 +103,15 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     // Replicate `control-plane-request-limit` entries in separate commands. They may be rejected during an upgrade, and must not block
     // other entries.
     let (limits, set): (_, Vec<_>) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
+    let (newer_kinds, set): (_, Vec<_>) =
+        set.into_iter().partition(|e| e.kind().format() > types::format::FIRST);
     let (gateways, set) = set.into_iter().partition(|e| e.enforcing_format().is_some());
     let command = |set, delete| Command::ReplicateConfigEntries { set, delete };
     let mut commands = batches(set, delete, command);
     commands.extend(batches(limits, Vec::new(), command));
     commands.extend(batches([wildcards, set_last].concat(), delete_last, command));
     commands.extend(batches(gateways, Vec::new(), command));
+    commands.extend(batches(newer_kinds, Vec::new(), command));
     commands
 }
 

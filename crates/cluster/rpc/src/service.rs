@@ -15,6 +15,7 @@ mod format_report;
 mod formats;
 mod freshness;
 mod login;
+mod migration;
 mod observations;
 mod older_intentions;
 mod older_routes;
@@ -116,6 +117,7 @@ pub struct Service {
     access: Access,
     learned: resolve_token::Learned,
     replication: ArcSwap<SecretToken>,
+    bridge: ArcSwap<SecretToken>,
     /// Notified repeatedly while this server is cut off from its leader.
     doubts: watch::Sender<()>,
     leader_link: LeaderLink,
@@ -160,6 +162,7 @@ impl Service {
             server_tasks: OnceLock::new(),
             observer: OnceLock::new(),
             replication: ArcSwap::default(),
+            bridge: ArcSwap::default(),
             doubts: watch::Sender::default(),
             leader_link: LeaderLink::default(),
             leader_route: LeaderRoute::default(),
@@ -201,7 +204,7 @@ impl Service {
     /// [`RequestError::RateLimited`], [`RequestError::Overloaded`].
     pub fn admit(&self, writes: bool, now: Instant) -> Result<(), RequestError> {
         current::within_limit(match &self.server {
-            Some(_) => self.limits.takes(writes, now),
+            Some(_) => self.count_received(writes, now),
             None => self.limits.sends(now),
         })
     }

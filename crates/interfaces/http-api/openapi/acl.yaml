@@ -218,6 +218,7 @@ objects:
     fields:
       AccessorID: string | Public UUID that names it. By default a random one.
       SecretID: string | Secret UUID that requests present. By default a random one.
+      Name: string | A label for people. It need not be unique.
       Roles: Link[] | Linked roles.
       Local: boolean | Whether it is valid only in this datacenter.
       ExpirationTime: time | When it expires.

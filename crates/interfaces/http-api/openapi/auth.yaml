@@ -142,6 +142,7 @@ objects:
       Description: string | Free-form text.
       MaxTokenTTL: duration | Lifetime of its tokens. By default unlimited.
       TokenLocality: string | Either `local`, the default, or `global`.
+      TokenNameFormat: string | Template for the `Name` of its tokens, with the variables of `BindName`, `auth_method_name` and `auth_method_type`.
       Config: object | Settings, which depend on the type.
       NamespaceRules: NamespaceRule[] | Choose the namespace of its tokens.
   NamespaceRule:

@@ -104,8 +104,11 @@ pub(crate) async fn refuse(
     body: &mut RequestBody,
     refusal: RequestError,
 ) -> Option<Reply> {
-    let kind = EntryKind::RequestLimit.as_str();
-    if route.pattern == "/v1/config/" && ctx.tail.split('/').next() == Some(kind) && is_operator(ctx).await {
+    let is_limit = |kind: &str| EntryKind::parse(kind).is_some_and(EntryKind::limits_requests);
+    if route.pattern == "/v1/config/"
+        && ctx.tail.split('/').next().is_some_and(is_limit)
+        && is_operator(ctx).await
+    {
         return None;
     }
     // Parse the body to see whether this write changes the rate limits, because the path does not name the config entry's kind.
@@ -114,7 +117,11 @@ pub(crate) async fn refuse(
         && is_operator(ctx).await
         && let Ok(body) = body.read(ctx.config.max_body, ctx.config.body_read_timeout, None).await
         && let Ok(entry) = api::decode::first_value(&body).map(|entry| entry.to_value())
-        && entry.get("Kind").or_else(|| entry.get("kind")).is_some_and(|name| name == kind)
+        && entry
+            .get("Kind")
+            .or_else(|| entry.get("kind"))
+            .and_then(serde_json::Value::as_str)
+            .is_some_and(is_limit)
     {
         return Some(match ctx.agent().admit(true, Instant::now()) {
             Ok(()) => write(ctx, body).await.unwrap_or_else(Reply::from),

@@ -25,7 +25,9 @@ pub fn entry_permission(kind: EntryKind, tenancy: &Tenancy, name: &str) -> Optio
     use Level::Read;
     match kind {
         EntryKind::ProxyDefaults | EntryKind::Mesh | EntryKind::SamenessGroup => None,
-        EntryKind::RequestLimit => Some(Permission::of(Resource::Operator, Read)),
+        EntryKind::RequestLimit | EntryKind::RateLimit | EntryKind::ProductUsage => {
+            Some(Permission::of(Resource::Operator, Read))
+        }
         EntryKind::ServiceIntentions => Some(Permission::named(Resource::Intention, Read, tenancy, name)),
         EntryKind::ServiceDefaults
         | EntryKind::ServiceRouter

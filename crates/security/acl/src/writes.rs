@@ -156,7 +156,9 @@ pub(crate) fn entry_write(
         | EntryKind::ServiceSplitter
         | EntryKind::ServiceResolver => named(Resource::Service),
         EntryKind::ServiceIntentions => named(Resource::Intention),
-        EntryKind::RequestLimit => Permission::of(Resource::Operator, Level::Write),
+        EntryKind::RequestLimit | EntryKind::RateLimit | EntryKind::ProductUsage => {
+            Permission::of(Resource::Operator, Level::Write)
+        }
         EntryKind::BoundApiGateway => {
             return Err(RequestError::PermissionDenied(Str::new_static(CONTROLLER_ONLY)));
         }

@@ -117,6 +117,7 @@ impl Logins {
     pub fn check_stored(method: &AuthMethod, rules: &[BindingRule]) -> Result<(), StoredMethodError> {
         method::check(method, None, true).map_err(StoredMethodError::Method)?;
         let settings = Method::read(method).map_err(StoredMethodError::Method)?;
+        token_name(method, &settings.empty_identity()).map_err(StoredMethodError::Method)?;
         rules.iter().try_for_each(|rule| {
             binding::check(rule, &settings)
                 .map_err(|reason| StoredMethodError::Rule { id: rule.id.clone(), reason })
@@ -170,7 +171,9 @@ impl Logins {
             ));
         }
         let bad = |e: String| format!("Invalid Auth Method: {e}");
-        match Method::read(method).map_err(refused)? {
+        let settings = Method::read(method).map_err(refused)?;
+        token_name(method, &settings.empty_identity()).map_err(refused)?;
+        match settings {
             Method::Jwt(jwt) => {
                 with_provider_timeout(async { self.documents.check(&jwt.source).await.map_err(bad) }).await
             }
@@ -303,6 +306,7 @@ impl Logins {
         let token = AclToken {
             accessor: accessor.clone(),
             secret: SecretToken::new(self.fresh_id()),
+            name: token_name(method, identity).map_err(refused)?.into(),
             description: description.into(),
             grants,
             roles,
@@ -355,6 +359,15 @@ fn oidc_settings(method: &AuthMethod) -> Result<Box<method::Oidc>, RequestError>
 
 fn full_name(method: &AuthMethod) -> String {
     format!("{}/{}/{}", method.tenancy.partition(), method.tenancy.namespace(), method.name)
+}
+
+/// Interpolates the method's `TokenNameFormat`.
+fn token_name(method: &AuthMethod, identity: &Identity) -> Result<String, String> {
+    let mut variables = identity.texts.clone();
+    variables.insert("auth_method_name".into(), method.name.clone());
+    variables.insert("auth_method_type".into(), method.kind.clone());
+    fill(&method.token_name_format, &variables)
+        .map_err(|why| format!("Invalid Auth Method: TokenNameFormat: {why}"))
 }
 
 fn description_with_meta(prefix: &str, meta: &Map) -> String {

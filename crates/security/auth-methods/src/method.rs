@@ -182,6 +182,18 @@ impl Method {
 }
 
 fn decode_jwt_config(config: &Value) -> Result<RawJwtConfig, String> {
+    const NO_LOGOUT: &str = "a logout does not end the session at the provider";
+    let unsupported = [
+        ("OIDCClientAssertion", "set 'OIDCClientSecret' instead"),
+        ("OIDCLogoutURL", NO_LOGOUT),
+        ("OIDCPostLogoutRedirectURIs", NO_LOGOUT),
+    ];
+    let set = config.as_object().into_iter().flatten();
+    for (key, _) in set.filter(|(_, value)| !types::unknown_fields::is_ignored(value)) {
+        if let Some((name, why)) = unsupported.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)) {
+            return Err(format!("'{name}' is not supported: {why}"));
+        }
+    }
     let mut c = RawJwtConfig::default();
     decode(
         config,

@@ -68,7 +68,9 @@ impl Proposal {
             | EntryKind::TerminatingGateway
             | EntryKind::ExportedServices
             | EntryKind::BoundApiGateway
-            | EntryKind::RequestLimit => Stage::Exposure,
+            | EntryKind::RequestLimit
+            | EntryKind::RateLimit
+            | EntryKind::ProductUsage => Stage::Exposure,
             EntryKind::Mesh
             | EntryKind::SamenessGroup
             | EntryKind::JwtProvider

@@ -29,6 +29,8 @@ use types::{
 
 /// Largest hash ring that Envoy builds.
 pub const RING_SIZE_MAX: i64 = 8 << 20;
+/// Highest limit on the headers of a request that Envoy accepts, in KiB.
+pub const REQUEST_HEADERS_KB_MAX: u32 = 8192;
 /// Longest TLS server name, in bytes.
 pub const SNI_BYTES_MAX: usize = 255;
 /// Longest name of a query parameter that a route matches on, in bytes.
@@ -174,6 +176,7 @@ fn proxy_defaults(b: &ProxyDefaults) -> Checked {
         "Config: bind_address must be an IP address",
     )?;
     port("Config: bind_port", config.number("bind_port").unwrap_or(0), 0)?;
+    one_line("Config: envoy_server_header_name", config.text("envoy_server_header_name"))?;
     for hatch in [EscapeHatch::LOCAL_CLUSTER, EscapeHatch::PUBLIC_LISTENER, EscapeHatch::TRACING] {
         within("Config", hatch.read(&config).map(drop))?;
     }

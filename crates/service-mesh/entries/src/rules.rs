@@ -5,6 +5,7 @@ mod chain;
 mod gateway;
 mod intention;
 mod jwt;
+mod limits;
 mod mesh;
 pub(crate) mod patterns;
 mod request_limit;
@@ -65,6 +66,8 @@ pub(crate) fn normalize(entry: &mut ConfigEntry) {
         | EntryBody::SamenessGroup(_)
         | EntryBody::BoundApiGateway(_)
         | EntryBody::InlineCertificate(_)
+        | EntryBody::RateLimit(_)
+        | EntryBody::ProductUsage(_)
         | EntryBody::FileSystemCertificate(_) => {}
     }
 }
@@ -79,6 +82,7 @@ pub(crate) fn clear_legacy_fields(entry: &mut ConfigEntry) {
 pub(crate) fn check(entry: &ConfigEntry) -> Checked {
     let name = &entry.name;
     ensure(name.len() <= NAME_MAX, || format!("Name exceeds maximum length {NAME_MAX}"))?;
+    limits::check(&entry.body)?;
     match &entry.body {
         EntryBody::ServiceDefaults(b) => return service::check(name, &entry.meta, b),
         EntryBody::ProxyDefaults(b) => service::check_proxy_defaults(name, b)?,
@@ -111,13 +115,27 @@ pub(crate) fn check(entry: &ConfigEntry) -> Checked {
         }
         EntryBody::FileSystemCertificate(_) => named(name)?,
         EntryBody::RequestLimit(b) => request_limit::check(name, &entry.tenancy, b)?,
+        EntryBody::RateLimit(b) => {
+            check_global(entry)?;
+            b.config.iter().try_for_each(request_limit::check_server_rates)?;
+        }
+        EntryBody::ProductUsage(_) => check_global(entry)?,
     }
     all_of(&meta(&entry.meta))
 }
 
+/// Validates the name and tenancy of a kind that has one entry for the whole cluster.
+fn check_global(entry: &ConfigEntry) -> Checked {
+    ensure(entry.name == "global", || "Name must be \"global\"")?;
+    ensure(
+        entry.tenancy.is_default(),
+        || "Partition and Namespace must be \"default\": the entry applies to all of them",
+    )
+}
+
 /// Returns warnings about values in a valid entry that have no effect.
 pub(crate) fn warnings(entry: &ConfigEntry) -> Vec<String> {
-    match &entry.body {
+    let mut out = match &entry.body {
         EntryBody::ServiceDefaults(b) => {
             let upstreams = b.upstream_config.iter().flat_map(|c| c.overrides.iter().chain(&c.defaults));
             let mut out = service::unknown_modes(&b.mode, &b.mesh_gateway.mode);
@@ -130,6 +148,13 @@ pub(crate) fn warnings(entry: &ConfigEntry) -> Vec<String> {
             vec!["a listener cannot use it without both Certificate and PrivateKey".to_owned()]
         }
         EntryBody::RequestLimit(b) => request_limit::warnings(b),
+        EntryBody::RateLimit(b) => request_limit::server_warnings(b),
+        EntryBody::ProductUsage(b) if b.enabled => {
+            vec!["Enabled has no effect: Praetor reports no usage".to_owned()]
+        }
+        EntryBody::ApiGateway(b) => api_gateway::warnings(b),
         _ => Vec::new(),
-    }
+    };
+    out.extend(limits::warnings(&entry.body));
+    out
 }

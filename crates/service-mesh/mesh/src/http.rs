@@ -103,3 +103,9 @@ pub(crate) fn alpn(protocol: &str) -> &'static [&'static str] {
         _ => &[],
     }
 }
+
+/// Reads the limit on a request's headers, in KiB, from a proxy's `Config`.
+pub(crate) fn max_request_headers_kb(settings: &crate::settings::Settings) -> Option<u32> {
+    let size = crate::plan::clusters::count(settings, "max_request_headers_kb").filter(|size| *size > 0)?;
+    Some(size.min(entries::proxy::REQUEST_HEADERS_KB_MAX))
+}

@@ -63,11 +63,15 @@ pub(crate) fn params(min_version: &str, max_version: &str, cipher_suites: &[Str]
         both => both,
     };
     let cipher_suites = cipher_suites.iter().map(|name| suite(name).into()).collect();
-    TlsParams { min_version: version(least), max_version: version(most), cipher_suites }
+    TlsParams { min_version: version(least), max_version: version(most), cipher_suites, curves: Vec::new() }
 }
 
 fn mesh_params(tls: Option<&MeshDirectionTls>) -> TlsParams {
-    tls.map(|tls| params(&tls.min_version, &tls.max_version, &tls.cipher_suites)).unwrap_or_default()
+    let Some(tls) = tls else { return TlsParams::default() };
+    TlsParams {
+        curves: tls.ecdh_curves.clone(),
+        ..params(&tls.min_version, &tls.max_version, &tls.cipher_suites)
+    }
 }
 
 /// TLS to a server outside the mesh, whose certificate must chain to `roots` and be valid for `host`.
@@ -95,7 +99,7 @@ fn suite(name: &str) -> String {
 impl Identity<'_> {
     /// Returns the name of the SDS secret that holds the leaf certificate.
     /// Referring to it by name lets a renewal happen without draining connections.
-    fn name(&self) -> Str {
+    pub(crate) fn name(&self) -> Str {
         format!("leaf:{}{}", self.leaf.service, self.qualifier).into()
     }
 

@@ -29,4 +29,6 @@ pub(crate) struct Writer {
     pub(crate) reads_metadata: bool,
     /// Whether to embed each filter chain's access policy in its metadata, where the older TCP-only built-in proxy reads it.
     pub(crate) embeds_access: bool,
+    /// The limit on a request's headers in KiB, unless a listener has its own.
+    pub(crate) max_request_headers_kb: Option<u32>,
 }

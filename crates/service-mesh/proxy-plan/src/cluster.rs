@@ -126,6 +126,9 @@ sparse_plans! {
         pub enforcing_failures: Option<u32>,
         /// Consecutive 502, 503 or 504 responses that eject an endpoint. `None` disables this check.
         pub gateway_errors: Option<u32>,
+        /// The percentage chance that reaching `gateway_errors` ejects an endpoint; `None` for 100. Only for Envoy.
+        #[serde(skip)]
+        pub enforcing_gateway_errors: Option<u32>,
         /// Consecutive connection failures, resets or timeouts that eject an endpoint. If set, such errors do not count towards `failures`
         /// or `gateway_errors`.
         pub local_failures: Option<u32>,

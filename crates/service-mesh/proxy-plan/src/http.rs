@@ -135,6 +135,15 @@ sparse_plans! {
         pub access_log: Option<Box<AccessLog>>,
         /// The tracing settings; `None` exports no spans.
         pub tracing: Option<Box<Tracing>>,
+        /// The limit on a request's headers in KiB, in place of that of the whole proxy. Only for Envoy.
+        #[serde(skip)]
+        pub max_request_headers_kb: Option<u32>,
+        /// The `server` header of responses; empty for the default. Only for Envoy.
+        #[serde(skip)]
+        pub server_header: Str,
+        /// Whether to add no `x-envoy-*` headers. Only for Envoy.
+        #[serde(skip)]
+        pub suppress_envoy_headers: bool,
     }
 
     /// How a request is normalized. Access rules, routing and the upstream all see the normalized request.

@@ -47,7 +47,7 @@ pub mod xds {
 
 /// The version of the plan format. A proxy advertises the version it supports.
 /// The agent fails closed for any setting that needs a newer one.
-pub const FORMAT: u32 = 2;
+pub const FORMAT: u32 = 3;
 /// The xDS node metadata key under which a proxy reports its [`FORMAT`], as a decimal string.
 pub const FORMAT_KEY: &str = "plan_format";
 /// The xDS type URL of all plans. With a single type, one response can update a listener, its routes and clusters atomically.

@@ -137,6 +137,9 @@ sparse_plans! {
         pub max_version: Option<TlsVersion>,
         /// The suites of TLS 1.2, by OpenSSL's names. Empty for all.
         pub cipher_suites: Vec<Str>,
+        /// The key exchange groups, best first. Empty for the proxy's own.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub curves: Vec<Str>,
     }
 
     /// TLS towards clients.
@@ -164,7 +167,13 @@ pub const TLS12_SUITES: [&str; 6] = [
     "ECDHE-RSA-AES256-GCM-SHA384",
 ];
 
+/// The key exchange groups that the built-in proxy supports.
+pub const CURVES: [&str; 3] = ["X25519", "P-256", "P-384"];
+
 impl TlsParams {
+    /// The first [`FORMAT`](crate::FORMAT) that has `curves`.
+    pub const CURVES_SINCE_FORMAT: u32 = 3;
+
     /// Whether a version is within the bounds.
     pub fn permits(&self, version: TlsVersion) -> bool {
         self.min_version.is_none_or(|min| min <= version)
@@ -177,8 +186,11 @@ impl TlsParams {
             && (self.cipher_suites.is_empty() || self.cipher_suites.iter().any(|listed| listed == name))
     }
 
-    /// Whether the built-in proxy supports any of the permitted versions and suites.
+    /// Whether the built-in proxy supports any of the permitted versions, suites and curves.
     pub fn is_built_in(&self) -> bool {
-        self.permits(TlsVersion::V1_3) || TLS12_SUITES.iter().any(|name| self.permits_suite(name))
+        let has_curve =
+            self.curves.is_empty() || self.curves.iter().any(|name| CURVES.contains(&name.as_str()));
+        has_curve
+            && (self.permits(TlsVersion::V1_3) || TLS12_SUITES.iter().any(|name| self.permits_suite(name)))
     }
 }

@@ -158,6 +158,7 @@ fn params(socket: &Json) -> Result<TlsParams, String> {
             .filter_map(Json::as_str)
             .map(Into::into)
             .collect(),
+        curves: list(params, "ecdh_curves").iter().filter_map(Json::as_str).map(Into::into).collect(),
     };
     match out.is_built_in() {
         true => Ok(out),

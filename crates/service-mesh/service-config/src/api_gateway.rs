@@ -154,6 +154,33 @@ pub fn hosts(listener: &str, route: &[Str]) -> Vec<String> {
     route.iter().filter(fits).map(|host| host.to_lowercase()).collect()
 }
 
+/// Returns the gateway with its `TLS` copied into the settings that each listener leaves out.
+pub fn with_inherited_tls(gateway: &ApiGateway) -> ApiGateway {
+    let mut out = gateway.clone();
+    let Some(all) = &gateway.tls else { return out };
+    let inherit = |own: &mut Str, from: &Str| {
+        if own.is_empty() {
+            own.clone_from(from);
+        }
+    };
+    for tls in out.listeners.iter_mut().map(|l| &mut l.tls).filter(|tls| !tls.passthrough) {
+        inherit(&mut tls.min_version, &all.min_version);
+        inherit(&mut tls.max_version, &all.max_version);
+        // TLS 1.3 has no choice of suites.
+        if tls.cipher_suites.is_empty() && tls.min_version != "TLSv1_3" {
+            tls.cipher_suites.clone_from(&all.cipher_suites);
+        }
+        let Some(sds) = &all.sds else { continue };
+        if let Some(own) = &mut tls.sds {
+            inherit(&mut own.cluster_name, &sds.cluster_name);
+            inherit(&mut own.cert_resource, &sds.cert_resource);
+        } else if tls.certificates.is_empty() && !sds.cert_resource.is_empty() {
+            tls.sds = Some(sds.clone());
+        }
+    }
+    out
+}
+
 /// Returns the lowercase server names that a `tcp-route` matches at a listener. `""` is the catch-all.
 pub fn server_names(
     listener: &ApiGatewayListener,
@@ -292,9 +319,9 @@ impl<'a> Bindings<'a> {
     }
 
     fn binds(&self, route: &Route<'_>, gateway: (&Tenancy, &str), listener: &ApiGatewayListener) -> bool {
-        let protocol = if route.kind == EntryKind::HttpRoute { "http" } else { "tcp" };
-        listener.protocol == protocol
-            && is_attached((route.tenancy, route.parents), gateway, listener)
+        let fits =
+            if route.kind == EntryKind::HttpRoute { listener.is_http() } else { listener.protocol == "tcp" };
+        fits && is_attached((route.tenancy, route.parents), gateway, listener)
             && !hosts(&listener.hostname, route.hostnames).is_empty()
             && !server_names(listener, route.parents, route.server_names).is_empty()
             && self.rejection(route).is_none()
@@ -375,7 +402,7 @@ impl<'a> Bindings<'a> {
         let found = self.entries.entry(&parent.owner(route.tenancy), EntryKind::ApiGateway, &parent.name);
         let Some(EntryBody::ApiGateway(gateway)) = found.map(|entry| &entry.body) else { return false };
         let mut referenced = gateway.listeners.iter().filter(|l| refers_to_listener(parent, &parent.name, l));
-        referenced.any(|listener| listener.protocol == "http" && !listener.route_priorities)
+        referenced.any(|listener| listener.is_http() && !listener.route_priorities)
     }
 
     fn route_conditions(&self, route: &Route<'_>, providers: &[&Str]) -> Vec<Condition> {

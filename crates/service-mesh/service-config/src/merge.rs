@@ -125,6 +125,7 @@ fn fill_config(proxy: &mut ServiceProxy, all: Option<Json>, own: Option<&Service
         put_text(&mut out, "protocol", &own.protocol);
         put_text(&mut out, "balance_inbound_connections", &own.balance_inbound_connections);
         put_number(&mut out, "max_inbound_connections", own.max_inbound_connections);
+        put_number(&mut out, "max_request_headers_kb", own.max_request_headers_kb.map_or(0, i64::from));
         put_number(&mut out, "local_connect_timeout_ms", own.local_connect_timeout_ms);
         put_number(&mut out, "local_request_timeout_ms", own.local_request_timeout_ms);
     }
@@ -210,7 +211,8 @@ fn put_settings(out: &mut Object, s: &UpstreamSettings) {
     if let Some(limits) = &s.limits {
         out.insert("limits".into(), limits_json(limits));
     }
-    if let Some(check) = &s.passive_health_check {
+    let nested = s.limits.as_ref().and_then(|limits| limits.passive_health_check.as_ref());
+    if let Some(check) = s.passive_health_check.as_ref().or(nested) {
         out.insert("passive_health_check".into(), passive_json(check));
     }
 }
@@ -230,12 +232,16 @@ fn limits_json(l: &UpstreamLimits) -> Json {
     }))
 }
 
-fn passive_json(c: &PassiveHealthCheck) -> Json {
+/// Converts a passive health check to its form in an upstream's `Config`.
+pub fn passive_json(c: &PassiveHealthCheck) -> Json {
     without_null(json!({
         "Interval": Some(c.interval.0).filter(|ns| *ns != 0),
         "MaxFailures": Some(c.max_failures).filter(|n| *n != 0),
         "EnforcingConsecutive5xx": c.enforcing_consecutive_5xx,
         "MaxEjectionPercent": c.max_ejection_percent,
         "BaseEjectionTime": c.base_ejection_time.map(|t| t.0),
+        "Consecutive5xx": c.consecutive_5xx,
+        "ConsecutiveGatewayFailure": c.consecutive_gateway_failure,
+        "EnforcingConsecutiveGatewayFailure": c.enforcing_consecutive_gateway_failure,
     }))
 }

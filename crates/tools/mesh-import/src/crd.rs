@@ -223,6 +223,8 @@ impl Writer<'_> {
             EntryBody::ExportedServices(_) => "ExportedServices",
             EntryBody::SamenessGroup(_) => "SamenessGroup",
             EntryBody::RequestLimit(_) => "ControlPlaneRequestLimit",
+            // No import produces these kinds, and they have no custom resource.
+            EntryBody::RateLimit(_) | EntryBody::ProductUsage(_) => return,
         };
         let mut spec = Tree::Record(tree::fields(&entry.body)).to_json(camel_case);
         if kind == "ServiceIntentions" {

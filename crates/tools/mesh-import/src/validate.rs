@@ -32,7 +32,10 @@ pub(crate) fn stage(entry: &ConfigEntry) -> u8 {
         // This entry must precede `proxy-defaults`, because it allows enabling permissive mTLS there.
         EntryBody::Mesh(mesh) if mesh.allow_enabling_permissive_mutual_tls => 0,
         EntryBody::ProxyDefaults(_) | EntryBody::SamenessGroup(_) => 1,
-        EntryBody::Mesh(_) | EntryBody::RequestLimit(_) => 2,
+        EntryBody::Mesh(_)
+        | EntryBody::RequestLimit(_)
+        | EntryBody::RateLimit(_)
+        | EntryBody::ProductUsage(_) => 2,
         EntryBody::ServiceDefaults(_) => 3,
         EntryBody::JwtProvider(_) => 4,
         EntryBody::ServiceResolver(resolver) if resolver.redirect.is_none() => 5,

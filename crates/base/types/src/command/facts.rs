@@ -111,6 +111,7 @@ impl EntryKind {
     /// Lowest format that an agent must understand to decode an entry of this kind.
     pub fn format(self) -> u8 {
         match self {
+            Self::RateLimit | Self::ProductUsage => 6,
             Self::RequestLimit => 3,
             Self::ServiceDefaults
             | Self::ProxyDefaults

@@ -56,7 +56,9 @@ impl EntryBody {
             | Self::BoundApiGateway(_)
             | Self::InlineCertificate(_)
             | Self::FileSystemCertificate(_)
-            | Self::RequestLimit(_) => {}
+            | Self::RequestLimit(_)
+            | Self::RateLimit(_)
+            | Self::ProductUsage(_) => {}
         }
     }
 

@@ -2,7 +2,8 @@
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{
-    IntentionJwt, IntentionJwtProvider, IntentionPermission, Nanos, RoutePolicy, ServiceRef,
+    GatewaySds, GatewayServiceTls, GatewayTls, IntentionJwt, IntentionJwtProvider, IntentionPermission,
+    Nanos, RoutePolicy, ServiceRef, UpstreamLimits,
     fields::{fields, record},
 };
 use crate::{
@@ -84,6 +85,7 @@ record!(
         redirect_from: u32 = "RedirectFrom" | "redirect_from" praetor => packed(4),
         /// Clients whose certificate fails verification are also accepted.
         accept_untrusted: bool = "AcceptUntrusted" | "accept_untrusted" praetor => optional(5, format = 4),
+        sds: Option<GatewaySds> = "SDS" consul => critical(6, format = 6),
     }
 );
 record!(
@@ -109,8 +111,22 @@ record!(
         access: Vec<IntentionPermission> = "Access" praetor => critical(2, format = 4),
         /// Whether route rules are ordered by their `Priority`.
         route_priorities: bool = "RoutePriorities" | "route_priorities" praetor => critical(3, format = 4),
+        max_request_headers_kb: Option<u32> = "MaxRequestHeadersKB" | "max_request_headers_kb" consul => optional(4, format = 6),
     }
 );
+
+impl ApiGatewayListener {
+    /// Whether the listener serves `http-route` entries.
+    pub fn is_http(&self) -> bool {
+        self.protocol == "http" || self.is_http2()
+    }
+
+    /// Whether the listener's protocol is `http2` or `grpc`.
+    pub fn is_http2(&self) -> bool {
+        matches!(self.protocol.as_str(), "http2" | "grpc")
+    }
+}
+
 record!(
     /// Listeners of an API gateway.
     ApiGateway {
@@ -120,6 +136,10 @@ record!(
         /// The client certificate that the gateway presents to TLS backends outside the mesh.
         backend_certificate: Option<ResourceReference> = "BackendCertificate" | "backend_certificate" praetor
             => optional(1, format = 4),
+        /// The TLS settings that listeners inherit.
+        tls: Option<GatewayTls> = "TLS" consul => critical(2, format = 6),
+        /// The limits of the backends that set none of their own.
+        defaults: Option<UpstreamLimits> = "Defaults" consul => optional(3, format = 6),
     }
 );
 record!(
@@ -231,6 +251,8 @@ record!(
     } added {
         /// Selects a named port of the backend, by the port number that a transparent proxy would dial.
         port: u32 = "Port" praetor => critical(1, format = 4),
+        tls: Option<GatewayServiceTls> = "TLS" consul => critical(2, format = 6),
+        limits: Option<UpstreamLimits> = "Limits" consul => optional(3, format = 6),
     }
 );
 record!(
@@ -302,6 +324,8 @@ record!(
     } added {
         /// Selects a named port, as in [`HttpService`].
         port: u32 = "Port" praetor => critical(1, format = 4),
+        tls: Option<GatewayServiceTls> = "TLS" consul => critical(2, format = 6),
+        limits: Option<UpstreamLimits> = "Limits" consul => optional(3, format = 6),
     }
 );
 record!(

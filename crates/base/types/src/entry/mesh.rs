@@ -16,6 +16,8 @@ record!(
         min_version: Str = "TLSMinVersion" | "tls_min_version" omit,
         max_version: Str = "TLSMaxVersion" | "tls_max_version" omit,
         cipher_suites: Vec<Str> = "CipherSuites" | "cipher_suites" omit,
+    } added {
+        ecdh_curves: Vec<Str> = "ECDHCurves" | "ecdh_curves" consul => optional(1, format = 6),
     }
 );
 record!(

@@ -1,4 +1,4 @@
-//! control-plane-request-limit: a server's request rate limits per source address and per token.
+//! A server's request rate limits: `control-plane-request-limit` per source address and per token, and `rate-limit` for all clients.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{Decimal, fields::record};
@@ -23,6 +23,23 @@ record!(
     TokenLimits {
         rates: RequestRates = "" flat,
         overrides: Vec<TokenOverride> = "Overrides" omit,
+    }
+);
+
+record!(
+    /// Requests per second that each server accepts from all clients together. An unset rate is unlimited, and 0 admits nothing.
+    ServerRates {
+        read_rate: Option<Decimal> = "ReadRate" | "read_rate" keep,
+        write_rate: Option<Decimal> = "WriteRate" | "write_rate" keep,
+        /// The rates apply, in place of `limits.request_limits`, only if this is set.
+        priority: bool = "Priority" keep,
+        exclude_endpoints: Vec<Str> = "ExcludeEndpoints" | "exclude_endpoints" keep,
+    }
+);
+record!(
+    /// The `rate-limit` entry.
+    RateLimit {
+        config: Option<ServerRates> = "Config" omit,
     }
 );
 

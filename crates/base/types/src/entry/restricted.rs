@@ -25,11 +25,15 @@ impl ConfigEntry {
     }
 
     /// Returns the format version that an agent needs to enforce this entry, if it is an API gateway whose listeners share a port but
-    /// differ in hostname or TLS passthrough.
+    /// differ in hostname or TLS passthrough, or that has an `http2` or `grpc` listener.
     ///
-    /// Older agents apply one listener's settings to the whole port, so they could skip another listener's `ClientCA`.
+    /// Older agents apply one listener's settings to the whole port, so they could skip another listener's `ClientCA`. They bind no
+    /// route to a listener of a newer protocol.
     pub fn enforcing_format(&self) -> Option<u8> {
         let EntryBody::ApiGateway(body) = &self.body else { return None };
+        if body.listeners.iter().any(super::ApiGatewayListener::is_http2) {
+            return Some(6);
+        }
         let mut ports = BTreeMap::new();
         let is_mixed = body.listeners.iter().any(|listener| {
             let selector = (&listener.hostname, listener.tls.passthrough);
@@ -108,7 +112,9 @@ impl ConfigEntry {
             | EntryBody::BoundApiGateway(_)
             | EntryBody::InlineCertificate(_)
             | EntryBody::FileSystemCertificate(_)
-            | EntryBody::RequestLimit(_) => return false,
+            | EntryBody::RequestLimit(_)
+            | EntryBody::RateLimit(_)
+            | EntryBody::ProductUsage(_) => return false,
         }
         true
     }
@@ -155,6 +161,23 @@ mod tests {
             ..ConfigEntry::new(EntryKind::Mesh, "mesh")
         };
         assert!(mesh.restricted_for(3).is_none() && codec::encode_for(3, &mesh).is_err());
+    }
+
+    #[test]
+    fn an_older_agent_serves_no_listener_whose_tls_or_protocol_it_lacks() {
+        use crate::entry::{ApiGateway, ApiGatewayListener, GatewayTls};
+        let listeners = |protocol: &str, tls| {
+            let listeners = vec![ApiGatewayListener { protocol: protocol.into(), ..Default::default() }];
+            let body = EntryBody::ApiGateway(Box::new(ApiGateway { listeners, tls, ..Default::default() }));
+            let entry = ConfigEntry { body, ..ConfigEntry::new(EntryKind::ApiGateway, "edge") };
+            let EntryBody::ApiGateway(sent) = entry.restricted_for(5).unwrap_or(entry).body else { panic!() };
+            sent.listeners.len()
+        };
+        let tls = GatewayTls { enabled: true, ..Default::default() };
+        assert_eq!(
+            [listeners("http", None), listeners("grpc", None), listeners("http", Some(tls))],
+            [1, 0, 0]
+        );
     }
 
     #[test]

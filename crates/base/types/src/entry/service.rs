@@ -54,6 +54,13 @@ record!(
         enforcing_consecutive_5xx: Option<u32> = "EnforcingConsecutive5xx" | "enforcing_consecutive_5xx" omit,
         max_ejection_percent: Option<u32> = "MaxEjectionPercent" | "max_ejection_percent" omit,
         base_ejection_time: Option<Nanos> = "BaseEjectionTime" | "base_ejection_time" omit,
+    } added {
+        /// Takes precedence over `max_failures`.
+        consecutive_5xx: Option<u32> = "Consecutive5xx" | "consecutive_5xx" consul => optional(1, format = 6),
+        consecutive_gateway_failure: Option<u32> = "ConsecutiveGatewayFailure" | "consecutive_gateway_failure" consul
+            => optional(2, format = 6),
+        enforcing_consecutive_gateway_failure: Option<u32>
+            = "EnforcingConsecutiveGatewayFailure" | "enforcing_consecutive_gateway_failure" consul => optional(3, format = 6),
     }
 );
 
@@ -63,6 +70,9 @@ record!(
         max_connections: Option<i64> = "MaxConnections" | "max_connections" omit,
         max_pending_requests: Option<i64> = "MaxPendingRequests" | "max_pending_requests" omit,
         max_concurrent_requests: Option<i64> = "MaxConcurrentRequests" | "max_concurrent_requests" omit,
+    } added {
+        passive_health_check: Option<PassiveHealthCheck> = "PassiveHealthCheck" | "passive_health_check" consul
+            => optional(1, format = 6),
     }
 );
 
@@ -155,6 +165,7 @@ record!(
         mesh_destinations_only: Option<bool> = "MeshDestinationsOnly" | "mesh_destinations_only" praetor => packed(3),
         /// Number of trusted proxies that append to `X-Forwarded-For`. Determines the client address for intentions' `RemoteIPs`.
         trusted_hops: u32 = "TrustedHops" | "trusted_hops" praetor => packed(4),
+        max_request_headers_kb: Option<u32> = "MaxRequestHeadersKB" | "max_request_headers_kb" consul => optional(5, format = 6),
     }
 );
 

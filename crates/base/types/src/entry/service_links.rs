@@ -179,6 +179,8 @@ impl ConfigEntry {
             | EntryBody::BoundApiGateway(_)
             | EntryBody::InlineCertificate(_)
             | EntryBody::RequestLimit(_)
+            | EntryBody::RateLimit(_)
+            | EntryBody::ProductUsage(_)
             | EntryBody::FileSystemCertificate(_) => {}
         }
         let external: BTreeSet<_> = self.body.external_services().iter().map(|s| fold(&s.name)).collect();

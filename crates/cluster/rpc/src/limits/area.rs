@@ -22,7 +22,7 @@ impl Body {
         })
     }
 
-    /// Whether this request only reads, writes or deletes `control-plane-request-limit` entries.
+    /// Whether this request only reads, writes or deletes the entries that limit requests.
     pub(crate) fn manages_limits(&self) -> bool {
         let kind = match self {
             Self::Query { query: Query::ConfigEntry { kind, .. }, .. } => Some(*kind),
@@ -30,7 +30,7 @@ impl Body {
             Self::Submit { command, .. } => entry_kind(command),
             _ => None,
         };
-        kind == Some(EntryKind::RequestLimit)
+        kind.is_some_and(EntryKind::limits_requests)
     }
 }
 

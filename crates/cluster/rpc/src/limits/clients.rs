@@ -1,7 +1,8 @@
-//! A server's limits per source address and per token, from the `control-plane-request-limit` entries in its state.
+//! A server's limits per source address and per token, from the `control-plane-request-limit` entries in its state, and
+//! its limit for all clients together, from the `rate-limit` entry.
 
 use super::{
-    LOG_INTERVAL,
+    Bucket, LOG_INTERVAL,
     hold::Holds,
     limiter::{Call, Excess, Holder, LimitType, Limiter},
 };
@@ -19,7 +20,7 @@ use telemetry::{Counter, Metrics};
 use tokio::time::Instant;
 use types::{
     RequestError, SecretToken, Str,
-    entry::{EntryBody, RequestLimit},
+    entry::{Decimal, EntryBody, RequestArea, RequestLimit, ServerRates},
     error::text::client_limited,
 };
 
@@ -32,6 +33,40 @@ struct Entry {
     logged_full: Option<Instant>,
 }
 
+/// The buckets of a `rate-limit` entry with `Priority`, which all clients share.
+struct Shared {
+    rates: ServerRates,
+    /// For reads and for writes; `None` is unlimited.
+    buckets: [Option<Bucket>; 2],
+    logged: Option<Instant>,
+}
+
+impl Shared {
+    /// The longest wait that a rejection suggests. With a rate of 0, the bucket never fills.
+    const RETRY_SECONDS_MAX: u64 = 60;
+
+    fn new(rates: &ServerRates) -> Self {
+        let bucket = |rate: Decimal| Bucket::new(rate.as_f64(), rate.as_f64());
+        let buckets = [rates.read_rate.map(bucket), rates.write_rate.map(bucket)];
+        Self { rates: rates.clone(), buckets, logged: None }
+    }
+
+    fn count(&mut self, call: Call, now: Instant) -> Result<(), RequestError> {
+        let Some(bucket) = &mut self.buckets[usize::from(call.writes)] else { return Ok(()) };
+        // The entry replaces `limits.request_limits`, which does not count DNS queries either.
+        if call.area == RequestArea::Dns || bucket.take(now) {
+            return Ok(());
+        }
+        if self.logged.is_none_or(|at| now.saturating_duration_since(at) >= LOG_INTERVAL) {
+            self.logged = Some(now);
+            let op = if call.writes { "write" } else { "read" };
+            tracing::warn!(op, "more requests than the rate-limit entry allows");
+        }
+        let seconds = bucket.wait(now).unwrap_or_default().as_secs().clamp(1, Self::RETRY_SECONDS_MAX);
+        Err(RequestError::RateLimited(client_limited("server", seconds).into()))
+    }
+}
+
 /// The `rpc.rate_limit.client_exceeded` counters, indexed by limit type, then read/write, then permissive/enforcing.
 type Counters = [[[Counter; 2]; 2]; 2];
 
@@ -41,9 +76,10 @@ pub struct ClientLimits {
     acls_enabled: bool,
     /// The value of [`Store::request_limits_index`] when `entries` was last loaded.
     loaded: AtomicU64,
-    /// Whether `entries` is non-empty. Lets requests skip the lock when no limit is configured.
+    /// Whether `entries` or `shared` holds a limit. Lets requests skip the lock when no limit is configured.
     active: AtomicBool,
     entries: Mutex<Vec<Entry>>,
+    shared: Mutex<Option<Shared>>,
     holds: Holds,
     counters: OnceLock<Counters>,
 }
@@ -57,6 +93,7 @@ impl ClientLimits {
             loaded: AtomicU64::new(0),
             active: AtomicBool::new(false),
             entries: Mutex::default(),
+            shared: Mutex::default(),
             holds: Holds::new(delay_max),
             counters: OnceLock::new(),
         }
@@ -83,13 +120,28 @@ impl ClientLimits {
         self.active.load(Ordering::Relaxed)
     }
 
+    /// Whether a `rate-limit` entry replaces `limits.request_limits`.
+    pub(crate) fn replace_configured(&self) -> bool {
+        self.is_active() && self.shared.lock().is_some()
+    }
+
     /// Reloads the limit entries from the state. An entry whose limits are unchanged keeps its token buckets.
     fn reload(&self) {
         let mut entries = self.entries.lock();
         // Load the state while holding the `entries` lock, so that a concurrent reload cannot install older limits over newer ones.
         let store = self.hub.load();
         let mut before = std::mem::take(&mut *entries);
+        let mut shared = self.shared.lock();
+        let mut shared_before = shared.take();
         for entry in store.request_limits() {
+            if let EntryBody::RateLimit(limit) = &entry.body {
+                *shared = limit.config.as_ref().filter(|rates| rates.priority).map(|rates| {
+                    shared_before
+                        .take()
+                        .filter(|old| old.rates == *rates)
+                        .unwrap_or_else(|| Shared::new(rates))
+                });
+            }
             let EntryBody::RequestLimit(limit) = &entry.body else { continue };
             let same = |old: &Entry| old.name == entry.name && *old.limiter.limit() == **limit;
             if let Some(at) = before.iter().position(same) {
@@ -104,7 +156,7 @@ impl ClientLimits {
         }
         // Check permissive limits last, so that they count only the requests that the enforcing limits admitted.
         entries.sort_by_key(|entry| entry.limiter.limit().mode != RequestLimit::ENFORCING);
-        self.active.store(!entries.is_empty(), Ordering::Relaxed);
+        self.active.store(!entries.is_empty() || shared.is_some(), Ordering::Relaxed);
         self.loaded.store(store.request_limits_index(), Ordering::Release);
     }
 
@@ -153,7 +205,7 @@ impl ClientLimits {
                 return Err(RequestError::RateLimited(client_limited(limit.as_str(), seconds.max(1)).into()));
             }
         }
-        Ok(())
+        self.shared.lock().as_mut().map_or(Ok(()), |shared| shared.count(call, now))
     }
 
     /// Sleeps before a rate limit rejection is sent. The delay grows with the number of pending rejections. Cancel safe.

@@ -13,12 +13,20 @@ use acl::{Level, Permission, Resource};
 use runtime::BoxFuture;
 use std::sync::Arc;
 use tokio::time::Instant;
-use types::{SecretToken, acl::AclQuery, query::Query};
+use types::{RequestError, SecretToken, acl::AclQuery, query::Query};
 
 impl Service {
     /// The limits per source address and per token; `None` on a client agent.
     pub fn client_limits(&self) -> Option<&Arc<ClientLimits>> {
         self.client_limits.as_ref()
+    }
+
+    /// Counts a request against `limits.request_limits`, unless a `rate-limit` entry replaces them.
+    pub(super) fn count_received(&self, writes: bool, now: Instant) -> Result<(), RequestError> {
+        match self.client_limits().is_some_and(|limits| limits.replace_configured()) {
+            true => Ok(()),
+            false => self.limits.takes(writes, now),
+        }
     }
 
     /// Handles a request from `origin` under the per-client rate limits. A request over its limit is rejected after a delay.

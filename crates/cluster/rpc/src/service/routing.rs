@@ -444,7 +444,7 @@ impl crate::server::Handler for Service {
             }
             (Some(server), _) if self.rejects_without_link(server, &envelope) => Err(redirection(&envelope)),
             (Some(_), Some(load)) => {
-                current::within_limit(self.limits.takes(load == Load::Write, Instant::now()))
+                current::within_limit(self.count_received(load == Load::Write, Instant::now()))
             }
             (Some(_), None) => Ok(()),
         };

@@ -88,6 +88,7 @@ fn time(o: &mut Object<'_>, key: &[u8], ms: u64) {
 fn token_fields(o: &mut Object<'_>, t: &AclToken) {
     o.str(key!("AccessorID"), &t.accessor);
     o.str(key!("SecretID"), t.secret.expose());
+    o.str_omit(key!("Name"), &t.name);
     o.str(key!("Description"), &t.description);
     links(o, key!("Policies"), &t.grants.policies);
     links(o, key!("Roles"), &t.roles);
@@ -228,6 +229,7 @@ fn method_fields(o: &mut Object<'_>, m: &AuthMethod, config: bool) {
     o.str_omit(key!("DisplayName"), &m.display_name);
     o.str_omit(key!("Description"), &m.description);
     o.str_omit(key!("TokenLocality"), &m.token_locality);
+    o.str_omit(key!("TokenNameFormat"), &m.token_name_format);
     if config {
         let text = m.config.as_ref().map_or("{}", |c| c.as_json_text());
         o.value(key!("Config")).extend_from_slice(text.as_bytes());

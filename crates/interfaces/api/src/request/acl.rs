@@ -112,6 +112,7 @@ pub fn acl_token(body: &[u8], tenancy: &Tenancy) -> Result<TokenWrite, DecodeErr
     w.token.tenancy = scoped_fields(&first_value(body)?, "api.ACLToken", tenancy, |k, v| match k {
         "accessorid" => v.set_str(&mut w.token.accessor),
         "secretid" => v.set_secret(&mut w.token.secret),
+        "name" => v.set_str(&mut w.token.name),
         "description" => v.set_str(&mut w.token.description),
         "roles" => links(v, "structs.ACLTokenRoleLink", &mut w.token.roles),
         "local" => v.set_bool(&mut w.token.local),
@@ -181,6 +182,7 @@ pub fn auth_method(body: &[u8], tenancy: &Tenancy) -> Result<AuthMethod, DecodeE
             Ok(true)
         }
         "tokenlocality" => v.set_str(&mut m.token_locality),
+        "tokennameformat" => v.set_str(&mut m.token_name_format),
         "config" => opaque(v).map(|c| m.config = c).map(|()| true),
         "namespacerules" => {
             each(v, "api.ACLAuthMethodNamespaceRule", &mut m.namespace_rules, |k, v, rule| match k {

@@ -88,6 +88,24 @@ async fn selectors_test_whether_a_claim_is_present() {
 }
 
 #[tokio::test]
+async fn the_method_names_its_tokens() {
+    let (server, signer) = (Server::default(), Signer::new("k"));
+    let config = json!({"JWTValidationPubKeys": [signer.pem()], "ClaimMappings": {"sub": "name"}});
+    let set = |format: &str| {
+        let method = AuthMethod { token_name_format: format.into(), ..method("jwt", &config) };
+        server.ask(LoginRequest::SetMethod(Box::new(method)))
+    };
+    let why = set("${value.unmapped}").await.unwrap_err();
+    assert!(why.starts_with("Invalid Auth Method: TokenNameFormat: "), "{why}");
+    set("${auth_method_type}-${auth_method_name}-${value.name}").await.unwrap();
+    server.rule("", "service", "x").await.unwrap();
+    for (claims, name) in [(json!({"exp": NOW, "sub": "ann"}), "jwt-m-ann"), (json!({"exp": NOW}), "jwt-m-")]
+    {
+        assert_eq!(server.login(&signer.token(&claims)).await.unwrap().name, name);
+    }
+}
+
+#[tokio::test]
 async fn the_method_sets_token_scope_and_ttl() {
     let (server, signer) = (Server::default(), Signer::new("k"));
     let config = json!({"JWTValidationPubKeys": [signer.pem()], "ClaimMappings": {"sub": "name"}});

@@ -54,6 +54,7 @@ async fn settings_are_refused_by_name() {
     for (kind, config, wanted) in [
         ("jwt", json!({}), SOURCES.to_owned()),
         ("jwt", json!({"OIDCClientAssertion": null, "OIDCLogoutURL": ""}), SOURCES.to_owned()),
+        ("oidc", json!({"OIDCClientAssertion": {"KeyAlgorithm": "RS256"}}), "'OIDCClientAssertion' is not supported: set 'OIDCClientSecret' instead".into()),
         ("jwt", json!({"JWKSURL": "http://x", "JWTValidationPubKeys": [key]}), SOURCES.to_owned()),
         ("jwt", json!({"Bogus": 1, "A": 2}), "error decoding config: 1 error(s) decoding:\n\n* '' has invalid keys: A, Bogus".into()),
         (

@@ -9,8 +9,10 @@ impl Value<'_> {
     /// Returns an error message if the field is an enumeration and this value is not one of its choices.
     pub(crate) fn invalid_choice(&self) -> Option<String> {
         let valid: &[&str] = match (self.field.record, self.field.name) {
-            ("ServiceDefaults" | "UpstreamSettings" | "IngressListener", "Protocol") => PROTOCOLS,
-            ("ApiGatewayListener", "Protocol") => &["http", "tcp"],
+            (
+                "ServiceDefaults" | "UpstreamSettings" | "IngressListener" | "ApiGatewayListener",
+                "Protocol",
+            ) => PROTOCOLS,
             ("ExposePath", "Protocol") => &["http", "http2"],
             ("IntentionSource" | "IntentionPermission", "Action") => &["allow", "deny"],
             ("AccessLogs", "Type") => &["stdout", "stderr", "file"],

@@ -16,7 +16,7 @@ const PROXY_KEYS: &str = "protocol bind_address bind_port local_service_address 
     envoy_gateway_remote_tcp_keepalive_time envoy_gateway_request_headers_timeout_ms envoy_listener_json envoy_listener_tracing_json \
     envoy_local_cluster_json envoy_prometheus_bind_addr envoy_public_listener_json envoy_ready_bind_addr envoy_stats_bind_addr \
     envoy_stats_config_json envoy_stats_flush_interval envoy_stats_sinks_json envoy_stats_tags envoy_statsd_url \
-    envoy_telemetry_collector_bind_socket_dir envoy_tracing_json";
+    envoy_telemetry_collector_bind_socket_dir envoy_tracing_json envoy_server_header_name envoy_suppress_envoy_headers";
 
 /// The top-level `Arguments` of the built-in extensions.
 const ARGUMENTS: &str = "ProxyType Listener ListenerType Script InsertOptions Config Protocol PluginConfig Debug Patches ARN \

@@ -10,13 +10,13 @@ use crate::{
     pem,
     refusal::{Checked, ensure, quote},
 };
-use service_config::api_gateway::{FILES, INLINE};
+use service_config::api_gateway::{FILES, INLINE, with_inherited_tls};
 use std::collections::BTreeSet;
 use types::{
     Str, Tenancy,
     entry::{
-        ApiGateway, ApiGatewayListener, EntryStatus, ExternalService, HttpMatch, HttpRoute,
-        ResourceReference, TcpRoute,
+        ApiGateway, ApiGatewayListener, EntryStatus, ExternalService, GatewayServiceTls, HttpMatch,
+        HttpRoute, ResourceReference, TcpRoute,
     },
 };
 
@@ -29,8 +29,44 @@ pub(super) fn normalize_gateway(owner: &Tenancy, b: &mut ApiGateway) {
         normalize_references(owner, &mut l.tls.certificates, INLINE);
         l.tls.client_ca = pem::tidy(&l.tls.client_ca);
         l.access.iter_mut().for_each(normalize_permission);
+        clear_if_empty(&mut l.tls.sds);
     }
     normalize_references(owner, b.backend_certificate.as_mut_slice(), INLINE);
+    b.tls.iter_mut().for_each(|tls| clear_if_empty(&mut tls.sds));
+    clear_if_empty(&mut b.tls);
+    clear_if_empty(&mut b.defaults);
+}
+
+/// Removes a block that sets nothing. Clients send such blocks, which older servers cannot store.
+fn clear_if_empty<T: Default + PartialEq>(block: &mut Option<T>) {
+    *block = block.take().filter(|block| *block != T::default());
+}
+
+fn normalize_service_tls(tls: &mut Option<GatewayServiceTls>) {
+    tls.iter_mut().for_each(|tls| clear_if_empty(&mut tls.sds));
+    clear_if_empty(tls);
+}
+
+fn check_service_tls(tls: Option<&GatewayServiceTls>) -> Checked {
+    let sds = tls.and_then(|tls| tls.sds.as_ref());
+    ensure(
+        sds.is_none_or(|sds| !sds.cert_resource.is_empty()),
+        || "Services: TLS.SDS.CertResource is required",
+    )
+}
+
+pub(super) fn warnings(b: &ApiGateway) -> Vec<String> {
+    let mut out = Vec::new();
+    let terminates = |l: &ApiGatewayListener| !l.tls.certificates.is_empty() || l.tls.sds.is_some();
+    if b.tls.as_ref().is_some_and(|tls| !tls.enabled)
+        && !with_inherited_tls(b).listeners.iter().any(terminates)
+    {
+        out.push("TLS has no effect: it is not Enabled, and no listener has a certificate".to_owned());
+    }
+    for l in b.listeners.iter().filter(|l| !l.is_http() && l.max_request_headers_kb.is_some()) {
+        out.push(format!("MaxRequestHeadersKB has no effect on the tcp listener {}", quote(&l.name)));
+    }
+    out
 }
 
 fn normalize_external(services: &mut [ExternalService]) {
@@ -77,20 +113,22 @@ pub(super) fn check_gateway(b: &ApiGateway) -> Checked {
         for other in &b.listeners[..i] {
             let same = other.port == l.port;
             // HTTPS listeners can share a port, because SNI distinguishes them.
-            let are_https = [l, other].iter().all(|l| l.protocol == "http" && !l.tls.certificates.is_empty());
+            let are_https = [l, other].iter().all(|l| l.is_http() && !l.tls.certificates.is_empty());
             ensure(
                 !same || (other.protocol == l.protocol && (other.hostname == l.hostname || are_https)),
                 || format!("listeners {} and {} cannot be merged", quote(&other.name), quote(&l.name)),
             )?;
         }
     }
-    b.listeners.iter().try_for_each(check_listener)?;
+    b.tls.iter().try_for_each(|t| tls::check(&t.min_version, &t.max_version, &t.cipher_suites))?;
+    with_inherited_tls(b).listeners.iter().try_for_each(check_listener)?;
     b.backend_certificate.iter().try_for_each(|c| check_certificate("BackendCertificate", c))?;
     policy::check_listeners(&b.listeners)
 }
 
 fn check_listener(l: &ApiGatewayListener) -> Checked {
-    ensure(matches!(l.protocol.as_str(), "tcp" | "http"), || {
+    // The text is that of Consul 1.21, so it does not list `http2` and `grpc`.
+    ensure(l.protocol == "tcp" || l.is_http(), || {
         format!("unsupported listener protocol {}, must be one of 'tcp', or 'http'", quote(&l.protocol))
     })?;
     ensure(
@@ -109,6 +147,17 @@ fn check_listener(l: &ApiGatewayListener) -> Checked {
         ensure(is_hostname(rest), || format!("host {} must be a valid DNS hostname", quote(&l.hostname)))?;
     }
     l.tls.certificates.iter().try_for_each(|c| check_certificate("Certificates", c))?;
+    if let Some(sds) = &l.tls.sds {
+        ensure(l.tls.certificates.is_empty(), || {
+            format!("listener {} cannot have both TLS.Certificates and TLS.SDS", quote(&l.name))
+        })?;
+        ensure(!sds.cluster_name.is_empty() && !sds.cert_resource.is_empty(), || {
+            format!(
+                "listener {} needs both ClusterName and CertResource in its own or the gateway's TLS.SDS",
+                quote(&l.name)
+            )
+        })?;
+    }
     tls::check(&l.tls.min_version, &l.tls.max_version, &l.tls.cipher_suites)
 }
 
@@ -149,6 +198,8 @@ pub(super) fn normalize_http_route(owner: &Tenancy, b: &mut HttpRoute) {
         }
         for s in &mut rule.services {
             s.weight = if s.weight <= 0 { 1 } else { s.weight };
+            normalize_service_tls(&mut s.tls);
+            clear_if_empty(&mut s.limits);
         }
     }
 }
@@ -165,6 +216,7 @@ pub(super) fn check_http_route(b: &HttpRoute) -> Checked {
             check_match(m).map_err(|e| format!("Rule[{i}], Match[{j}], {e}"))?;
         }
         rule.services.iter().try_for_each(|s| check_exact_tenancy(&s.name))?;
+        rule.services.iter().try_for_each(|s| check_service_tls(s.tls.as_ref()))?;
         policy::check_rule(rule, &mut budget).map_err(|why| format!("Rules[{i}].{why}"))?;
     }
     let ports = b.rules.iter().flat_map(|rule| &rule.services).map(|s| (&s.name, s.port));
@@ -206,6 +258,10 @@ fn check_match(m: &HttpMatch) -> Result<(), String> {
 }
 
 pub(super) fn normalize_tcp_route(owner: &Tenancy, b: &mut TcpRoute) {
+    for s in &mut b.services {
+        normalize_service_tls(&mut s.tls);
+        clear_if_empty(&mut s.limits);
+    }
     b.status = EntryStatus::default();
     normalize_references(owner, &mut b.parents, GATEWAY);
     normalize_external(&mut b.external_services);
@@ -214,6 +270,7 @@ pub(super) fn normalize_tcp_route(owner: &Tenancy, b: &mut TcpRoute) {
 pub(super) fn check_tcp_route(b: &TcpRoute) -> Checked {
     ensure(b.services.len() <= 1, || "tcp-route currently only supports one service")?;
     b.services.iter().try_for_each(|s| check_exact_tenancy(&s.name))?;
+    b.services.iter().try_for_each(|s| check_service_tls(s.tls.as_ref()))?;
     policy::check_server_names(&b.server_names)?;
     external::check(&b.external_services, false, b.services.iter().map(|s| (&s.name, s.port)))?;
     check_parents(&b.parents)

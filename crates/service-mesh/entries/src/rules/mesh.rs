@@ -18,6 +18,7 @@ pub(super) fn check(b: &Mesh) -> Checked {
         for (which, side) in [("incoming", &t.incoming), ("outgoing", &t.outgoing)] {
             if let Some(side) = side {
                 tls::check(&side.min_version, &side.max_version, &side.cipher_suites)
+                    .and_then(|()| tls::check_curves(&side.ecdh_curves))
                     .map_err(|e| format!("error in {which} TLS configuration: {e}"))?;
             }
         }

@@ -1,4 +1,4 @@
-//! Validation of control-plane-request-limit entries.
+//! Validation of control-plane-request-limit and rate-limit entries.
 
 use crate::{
     fields::named,
@@ -7,7 +7,7 @@ use crate::{
 use std::collections::BTreeSet;
 use types::{
     Str, Tenancy,
-    entry::{RequestArea, RequestLimit, RequestRates},
+    entry::{RateLimit, RequestArea, RequestLimit, RequestRates, ServerRates},
 };
 
 const TOKEN_OVERRIDES_MAX: usize = 1024;
@@ -77,4 +77,23 @@ pub(super) fn warnings(b: &RequestLimit) -> Vec<String> {
     let is_set = |area: &RequestArea| b.block(*area).is_some_and(|rates| *rates != RequestRates::default());
     let unused = UNUSED.into_iter().filter(is_set);
     unused.map(|area| format!("no request is counted in {}", area.as_str())).collect()
+}
+
+pub(super) fn check_server_rates(rates: &ServerRates) -> Checked {
+    [("ReadRate", rates.read_rate), ("WriteRate", rates.write_rate)].into_iter().try_for_each(
+        |(key, rate)| {
+            ensure(rate.is_none_or(|rate| rate.0 >= 0), || {
+                format!("Config.{key} cannot be negative; leave it out for no limit")
+            })
+        },
+    )
+}
+
+pub(super) fn server_warnings(b: &RateLimit) -> Vec<String> {
+    let text = match b.config.as_ref().filter(|rates| rates.priority) {
+        None => "the entry has no effect without Config.Priority",
+        Some(rates) if rates.exclude_endpoints.is_empty() => return Vec::new(),
+        Some(_) => "Config.ExcludeEndpoints has no effect: requests to these endpoints are limited too",
+    };
+    vec![text.to_owned()]
 }

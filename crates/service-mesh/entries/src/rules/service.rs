@@ -110,7 +110,7 @@ fn upstream(u: &UpstreamSettings) -> Option<String> {
         .or_else(|| u.limits.as_ref().and_then(limits))
 }
 
-fn limits(l: &UpstreamLimits) -> Option<String> {
+pub(super) fn limits(l: &UpstreamLimits) -> Option<String> {
     [
         ("max connections", l.max_connections),
         ("max pending requests", l.max_pending_requests),
@@ -119,6 +119,7 @@ fn limits(l: &UpstreamLimits) -> Option<String> {
     .into_iter()
     .find(|(_, v)| v.is_some_and(|v| v < 0))
     .map(|(what, _)| format!("{what} cannot be negative"))
+    .or_else(|| l.passive_health_check.as_ref().and_then(passive_health_check))
 }
 
 /// Validates outlier detection settings, and returns the error if any.
@@ -128,6 +129,8 @@ pub(super) fn passive_health_check(p: &PassiveHealthCheck) -> Option<String> {
         "interval cannot be negative"
     } else if !percentage(p.enforcing_consecutive_5xx) {
         "enforcing_consecutive_5xx must be a percentage between 0 and 100"
+    } else if !percentage(p.enforcing_consecutive_gateway_failure) {
+        "enforcing_consecutive_gateway_failure must be a percentage between 0 and 100"
     } else if !percentage(p.max_ejection_percent) {
         "max_ejection_percent must be a percentage between 0 and 100"
     } else if p.base_ejection_time.is_some_and(|t| t.0 < 0) {

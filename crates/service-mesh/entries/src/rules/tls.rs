@@ -54,3 +54,14 @@ pub(super) fn check(min: &str, max: &str, suites: &[Str]) -> Checked {
         })
     })
 }
+
+/// Validates the groups for the key exchange.
+pub(super) fn check_curves(curves: &[Str]) -> Checked {
+    const CURVES: [&str; 5] = ["X25519MLKEM768", "X25519", "P-256", "P-384", "P-521"];
+    curves.iter().enumerate().try_for_each(|(i, curve)| {
+        ensure(CURVES.contains(&curve.as_str()), || {
+            format!("no matching ECDH curve found for {curve}, please specify one of [{}]", CURVES.join(", "))
+        })?;
+        ensure(!curves[..i].contains(curve), || format!("ECDH curve {curve} is listed more than once"))
+    })
+}

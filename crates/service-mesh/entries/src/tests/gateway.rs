@@ -408,3 +408,48 @@ fn access_and_external_services() {
         assert!(found.contains(expected), "{value}: {found}");
     }
 }
+
+#[test]
+fn the_fields_of_consul_2_are_validated() {
+    let gateway = |tls: Value, listener: Value| {
+        let listeners = json!([{"Name": "l", "Port": 1, "Protocol": "grpc", "TLS": listener}]);
+        entry("api-gateway", json!({"TLS": tls, "Listeners": listeners}))
+    };
+    let service = |fields: Value| entry("tcp-route", json!({"Services": [fields]}));
+    let sds = json!({"ClusterName": "c", "CertResource": "r"});
+    check(vec![
+        (
+            gateway(json!({"SDS": {"CertResource": "r"}}), json!({})),
+            "listener \"l\" needs both ClusterName and CertResource in its own or the gateway's TLS.SDS",
+        ),
+        (
+            gateway(json!({}), json!({"SDS": sds, "Certificates": [{"Name": "c"}]})),
+            "listener \"l\" cannot have both TLS.Certificates and TLS.SDS",
+        ),
+        (
+            gateway(json!({"TLSMinVersion": "TLSv1_3"}), json!({"MaxVersion": "TLSv1_2"})),
+            "configuring max version TLSv1_2 less than the configured min version TLSv1_3 is invalid",
+        ),
+        (
+            service(json!({"Name": "a", "Limits": {"MaxConnections": -1}})),
+            "max connections cannot be negative",
+        ),
+        (
+            service(json!({"Name": "a", "TLS": {"SDS": {"ClusterName": "c"}}})),
+            "Services: TLS.SDS.CertResource is required",
+        ),
+        (
+            entry("service-defaults", json!({"MaxRequestHeadersKB": 8193})),
+            "MaxRequestHeadersKB must be at most 8192",
+        ),
+        (
+            json!({"Kind": "mesh", "TLS": {"Incoming": {"ECDHCurves": ["P-256", "P-256"]}}}),
+            "error in incoming TLS configuration: ECDH curve P-256 is listed more than once",
+        ),
+    ]);
+    let unset = read(&gateway(json!({"Enabled": false}), json!({"SDS": {}}))).unwrap();
+    assert!(!unset.body.has_added_fields(), "an empty block needs no newer format");
+    let limits = json!({"PassiveHealthCheck": {"ConsecutiveGatewayFailure": 3}});
+    let partial = read(&service(json!({"Name": "a", "Limits": limits}))).unwrap();
+    assert_eq!(crate::warnings(&partial).len(), 1);
+}

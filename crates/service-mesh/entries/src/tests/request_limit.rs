@@ -46,3 +46,20 @@ fn it_is_permissive_by_default_and_needs_format_3() {
     assert_eq!(b.connect_ca.as_ref().unwrap().write_rate, Decimal(-10_000));
     assert_eq!(crate::warnings(&entry), ["no request is counted in Subscribe"]);
 }
+
+#[test]
+fn the_global_entries_are_validated_and_warn_of_what_has_no_effect() {
+    let global = |config: Value| json!({"Kind": "rate-limit", "Name": "global", "config": config});
+    check(vec![
+        (entry("rate-limit", json!({})), "Name must be \"global\""),
+        (global(json!({"ReadRate": -1})), "Config.ReadRate cannot be negative; leave it out for no limit"),
+    ]);
+    for (value, warnings) in [
+        (global(json!({"WriteRate": 0, "priority": true, "excludeEndpoints": null})), 0),
+        (global(json!({"WriteRate": 5})), 1),
+        (global(json!({"Priority": true, "ExcludeEndpoints": ["Health.Check"]})), 1),
+        (json!({"Kind": "product-usage", "Name": "global", "Enabled": true}), 1),
+    ] {
+        assert_eq!(crate::warnings(&read(&value).unwrap()).len(), warnings, "{value}");
+    }
+}

@@ -34,12 +34,17 @@ const IGNORED_KEYS: [&str; 10] = [
 /// Keys that only take effect through a bootstrap configuration.
 const BOOTSTRAP_KEYS: [&str; 2] = ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"];
 const TLS_SETTINGS: &str = "the choice of TLS versions and cipher suites";
+const CURVES: &str = "the choice of ECDH curves";
+/// The built-in proxy's fixed limit on the headers of a request, in KiB.
+const REQUEST_HEADERS_KB: u32 = 60;
 const SDS: &str = "a certificate from SDS";
 
 /// State for adapting resources to the built-in proxy: settings to add, and the listeners and clusters that must fail closed.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Plans {
     is_gateway: bool,
+    /// The proxy's plan format.
+    format: u32,
     /// The unsupported escape hatch, if any, that makes the public listener fail closed.
     inbound: Option<&'static str>,
     has_custom_application: bool,
@@ -51,16 +56,20 @@ pub(crate) struct Plans {
 }
 
 impl Plans {
-    pub(crate) fn new(service: &NodeService, settings: &Settings, has_bootstrap: bool) -> Self {
+    pub(crate) fn new(service: &NodeService, settings: &Settings, format: u32, has_bootstrap: bool) -> Self {
         let is_gateway = service.kind != ServiceKind::ConnectProxy;
         let keys = IGNORED_KEYS.into_iter().chain(BOOTSTRAP_KEYS.into_iter().filter(|_| !has_bootstrap));
         let mut out = Self {
             is_gateway,
+            format,
             inbound: INBOUND_KEYS.into_iter().find(|key| !is_gateway && is_set(settings, key)),
             has_custom_application: is_set(settings, LOCAL_CLUSTER_KEY),
             ignored: keys.filter(|key| is_set(settings, key)).map(Str::new).collect(),
             ..Self::default()
         };
+        if crate::http::max_request_headers_kb(settings).is_some_and(|size| size != REQUEST_HEADERS_KB) {
+            out.ignored.insert("max_request_headers_kb".into());
+        }
         if let Some(log) =
             access_log::of_traffic(service.proxy.as_ref().and_then(|p| p.access_logs.as_deref()))
         {
@@ -111,7 +120,9 @@ impl Plans {
         (self.has_custom_application && is_application)
             .then_some(LOCAL_CLUSTER_KEY)
             .or_else(|| matches!(cluster.discovery, Discovery::Lambda(_)).then_some(function::NAME))
-            .or_else(|| tls.and_then(|tls| unsupported_tls(tls.params.as_ref(), tls.certificate.as_slice())))
+            .or_else(|| {
+                tls.and_then(|tls| self.unsupported_tls(tls.params.as_ref(), tls.certificate.as_slice()))
+            })
             .or_else(|| extensions.patching(&cluster.name))
             .map(Str::new)
     }
@@ -173,7 +184,7 @@ impl Plans {
         };
         let inbound = self.inbound.filter(|_| Side::of(Kind::Listener, listener) == Some(Side::Inbound));
         inbound.or_else(|| extensions.needing_envoy(listener, target, self.is_gateway)).or(own).or_else(
-            || chain.tls.as_ref().and_then(|tls| unsupported_tls(Some(&tls.params), &tls.certificates)),
+            || chain.tls.as_ref().and_then(|tls| self.unsupported_tls(Some(&tls.params), &tls.certificates)),
         )
     }
 
@@ -187,15 +198,34 @@ impl Plans {
             }
             Box::new(tracing)
         });
+        let settings = [
+            (
+                "MaxRequestHeadersKB",
+                http.max_request_headers_kb.is_some_and(|size| size != REQUEST_HEADERS_KB),
+            ),
+            ("envoy_server_header_name", !http.server_header.is_empty()),
+            ("envoy_suppress_envoy_headers", http.suppress_envoy_headers),
+        ];
+        self.ignored.extend(settings.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| Str::new(key)));
         if let Routes::Inline(table) = &http.routes {
             self.check_routes(table);
         }
     }
-}
 
-fn unsupported_tls(params: Option<&TlsParams>, certificates: &[Certificate]) -> Option<&'static str> {
-    let has_sds = certificates.iter().any(|certificate| matches!(certificate, Certificate::Sds(..)));
-    has_sds
-        .then_some(SDS)
-        .or_else(|| params.is_some_and(|params| !params.is_built_in()).then_some(TLS_SETTINGS))
+    fn unsupported_tls(
+        &self,
+        params: Option<&TlsParams>,
+        certificates: &[Certificate],
+    ) -> Option<&'static str> {
+        if certificates.iter().any(|certificate| matches!(certificate, Certificate::Sds(..))) {
+            return Some(SDS);
+        }
+        let params = params?;
+        let has_curve = self.format >= TlsParams::CURVES_SINCE_FORMAT
+            && params.curves.iter().any(|name| proxy_plan::CURVES.contains(&name.as_str()));
+        match params.curves.is_empty() || has_curve {
+            true => (!params.is_built_in()).then_some(TLS_SETTINGS),
+            false => Some(CURVES),
+        }
+    }
 }

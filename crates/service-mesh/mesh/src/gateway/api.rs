@@ -5,9 +5,11 @@
 
 mod access;
 mod backends;
+mod certificates;
 mod connections;
 mod external;
 mod hostnames;
+mod limits;
 mod referenced;
 mod requests;
 #[cfg(test)]
@@ -33,7 +35,9 @@ use proxy_plan::{
     Source,
 };
 use referenced::Referenced;
-use service_config::api_gateway::{FILES, INLINE, default_jwt, is_attached, override_jwt};
+use service_config::api_gateway::{
+    FILES, INLINE, default_jwt, is_attached, override_jwt, with_inherited_tls,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
     Str,
@@ -56,19 +60,25 @@ pub(crate) fn api_gateway(planning: Planning<'_>) -> Option<Resources> {
     let _ = inputs.shared(tenancy, EntryKind::JwtProvider);
     let (entry, roots, mesh_config, leaf, referenced) = (entry?, roots?, mesh_config?, leaf?, referenced?);
     let QueryResult::CaRoots(roots) = &*roots else { return None };
-    let none = ApiGateway::default();
-    let body = match entry_body(&entry) {
-        Some(EntryBody::ApiGateway(body)) => &**body,
-        _ => &none,
+    let body = &match entry_body(&entry) {
+        Some(EntryBody::ApiGateway(body)) => with_inherited_tls(body),
+        _ => ApiGateway::default(),
+    };
+    let public_leaf = match body.tls.as_ref().is_some_and(|tls| tls.enabled) {
+        true => Some(inputs.leaf_for(tenancy, name, certificates::hosts(agent))?),
+        false => None,
     };
     let mesh = mesh(&mesh_config);
     let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()), qualifier: "" };
+    let public = public_leaf.as_ref().map(|leaf| Identity { leaf, qualifier: "?hosts", ..identity });
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let gateway = Gateway {
         name,
         body,
         edge: edge::limits(&settings),
+        settings: &settings,
+        mesh_certificate: public.as_ref().map(|public| Certificate::Secret(public.name())),
         clusters: Clusters::of_gateway(agent, inputs, &identity, tenancy),
         referenced: &referenced,
         mesh,
@@ -78,6 +88,7 @@ pub(crate) fn api_gateway(planning: Planning<'_>) -> Option<Resources> {
     out.extend(agent, service, &roots.trust_domain, requester);
     out.observe(service, &settings, requester, traced);
     identity.add_secrets(&mut out);
+    public.iter().for_each(|public| public.add_secrets(&mut out));
     let addresses: BTreeSet<BindHost> =
         binds(inputs, service, &settings).into_iter().map(|(_, address, _)| address).collect();
     // Listeners on the same port share a protocol and are merged.
@@ -87,7 +98,7 @@ pub(crate) fn api_gateway(planning: Planning<'_>) -> Option<Resources> {
     for merged in ports.values() {
         let Some(listener) = merged.iter().min_by_key(|l| l.tls.certificates.is_empty()) else { continue };
         let port = Port { listener, merged };
-        port.report_ignored_tls(&mut out);
+        port.report_ignored_tls(&mut out, public.is_some());
         if listener.tls.redirect_from != 0 {
             gateway.add(&mut out, listener.tls.redirect_from.into(), &addresses, &gateway.redirect(listener));
         }
@@ -96,6 +107,8 @@ pub(crate) fn api_gateway(planning: Planning<'_>) -> Option<Resources> {
             "tcp" => gateway.connections(&mut out, &port),
             _ => gateway.requests(&mut out, &port),
         };
+        let made = made
+            .and_then(|made| made.map(|chains| gateway.with_route_certificates(&port, chains)).transpose());
         match made {
             Ok(Some(mut chains)) => {
                 if listener.protocol == "tcp" {
@@ -112,6 +125,7 @@ pub(crate) fn api_gateway(planning: Planning<'_>) -> Option<Resources> {
             Err(why) => out.refused.push((Kind::Listener, listener.name.clone(), why)),
         }
     }
+    gateway.apply_route_limits(&mut out);
     gateway.clusters.add_authorizers(&mut out, &[]);
     Some(out)
 }
@@ -125,12 +139,15 @@ struct Port<'a> {
 
 impl Port<'_> {
     /// Reports listeners whose TLS versions or cipher suites are overridden by another listener on the same port.
-    fn report_ignored_tls(&self, out: &mut Resources) {
+    fn report_ignored_tls(&self, out: &mut Resources, is_enabled: bool) {
         let params = |l: &ApiGatewayListener| {
             tls::params(&l.tls.min_version, &l.tls.max_version, &l.tls.cipher_suites)
         };
         let applied = params(self.listener);
-        for other in self.merged.iter().filter(|l| !l.tls.certificates.is_empty() && params(l) != applied) {
+        let terminates = |l: &ApiGatewayListener| {
+            !l.tls.certificates.is_empty() || l.tls.sds.is_some() || (is_enabled && !l.tls.passthrough)
+        };
+        for other in self.merged.iter().filter(|l| terminates(l) && params(l) != applied) {
             let why = format!(
                 "it shares the port of listener {}, whose TLS versions and cipher suites apply",
                 self.listener.name
@@ -150,6 +167,9 @@ struct Gateway<'a> {
     name: &'a Str,
     body: &'a ApiGateway,
     edge: Edge,
+    settings: &'a Settings,
+    /// The certificate from the mesh CA for listeners without another, if the gateway's `TLS` is enabled.
+    mesh_certificate: Option<Certificate>,
     clusters: Clusters<'a>,
     referenced: &'a Referenced,
     mesh: Option<&'a Mesh>,
@@ -164,14 +184,17 @@ struct Added<'a> {
 }
 
 impl Gateway<'_> {
-    /// Whether any listener or route restricts access.
+    /// Whether any listener or route restricts access, or has TLS settings that an earlier listener may lack.
     fn authenticates(&self) -> bool {
         let restricts = |l: &ApiGatewayListener| {
             !l.tls.client_ca.is_empty()
+                || l.tls.sds.is_some()
                 || !l.access.is_empty()
                 || override_jwt(l).or(default_jwt(l)).is_some()
         };
         self.body.listeners.iter().any(restricts)
+            || self.body.tls.is_some()
+            || self.has_route_certificates()
             || self.referenced.http_routes().any(|(_, route, _)| route.rules.iter().any(requests::denies))
     }
 
@@ -208,7 +231,16 @@ impl Gateway<'_> {
         let mut http =
             http::routed(&name, "http", routes::inline(&name, &name, vec![route], true), self.logs);
         http.normalize.strip_host_port = true;
+        self.set_headers(&mut http, listener);
         ("http".to_owned(), vec![http::chain(Handler::Http(http))])
+    }
+
+    /// Applies the limit on request headers, and the settings for the headers that Envoy adds.
+    fn set_headers(&self, http: &mut proxy_plan::Http, listener: &ApiGatewayListener) {
+        http.max_request_headers_kb = listener.max_request_headers_kb.filter(|size| *size > 0);
+        http.server_header =
+            self.settings.text("envoy_server_header_name").replace(char::is_control, "").into();
+        http.suppress_envoy_headers = self.settings.flag("envoy_suppress_envoy_headers");
     }
 
     /// Returns the listeners on `port` that a route attaches to through its `parents`.
@@ -277,7 +309,17 @@ impl Gateway<'_> {
         (name, handler, protocol): Serving,
     ) -> Result<Chains, String> {
         if port.listener.tls.certificates.is_empty() {
-            return Ok((name, vec![http::chain(handler)]));
+            let sds = port
+                .listener
+                .tls
+                .sds
+                .clone()
+                .map(|sds| Certificate::Sds(sds.cluster_name, sds.cert_resource));
+            let chain = match sds.or_else(|| self.mesh_certificate.clone()) {
+                Some(certificate) => self.terminating(port, vec![certificate], handler, protocol),
+                None => http::chain(handler),
+            };
+            return Ok((name, vec![chain]));
         }
         let chain = |certificates| self.terminating(port, certificates, handler.clone(), protocol);
         let (mut found, mut seen) = (Vec::new(), BTreeMap::<String, u32>::new());

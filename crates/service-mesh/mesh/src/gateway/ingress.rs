@@ -26,7 +26,7 @@ use types::{
     Opaque, Str,
     entry::{
         EntryBody, EntryKind, GatewaySds, IngressDefaults, IngressGateway, IngressListener, IngressService,
-        Mesh, PassiveHealthCheck, ServiceRef,
+        Mesh, ServiceRef,
     },
     names::fold,
     query::{GatewayService, Query, QueryResult},
@@ -124,15 +124,6 @@ fn limits(service: &IngressService, defaults: Option<&IngressDefaults>) -> Setti
         let number = if own > 0 { own } else { defaults.map_or(0, all) };
         if number > 0 { number.into() } else { Json::Null }
     };
-    let check = |c: &PassiveHealthCheck| {
-        json!({
-            "interval": c.interval.0,
-            "max_failures": c.max_failures,
-            "enforcing_consecutive_5xx": c.enforcing_consecutive_5xx,
-            "max_ejection_percent": c.max_ejection_percent,
-            "base_ejection_time": c.base_ejection_time.map(|t| t.0),
-        })
-    };
     let own = service.passive_health_check.as_ref();
     let found = own.or_else(|| defaults.and_then(|d| d.passive_health_check.as_ref()));
     let value = json!({
@@ -141,7 +132,7 @@ fn limits(service: &IngressService, defaults: Option<&IngressDefaults>) -> Setti
             "max_pending_requests": limit(service.max_pending_requests, |d| d.max_pending_requests),
             "max_concurrent_requests": limit(service.max_concurrent_requests, |d| d.max_concurrent_requests),
         },
-        "passive_health_check": found.map(check),
+        "passive_health_check": found.map(service_config::merge::passive_json),
     });
     Settings::new(Some(&Opaque::from_json(&value)))
 }

@@ -180,13 +180,16 @@ fn ejection(policy: Option<&OutlierDetection>, own: &Settings) -> Option<Ejectio
     // Round durations up to 1 ms, the resolution of Envoy's timers. A shorter interval would become zero and cause a busy loop.
     let time = |key: &str| own.nanos(key).filter(|ns| *ns > 0).map(|ns| nanos(ns.max(1_000_000)));
     let percent = |key: &str| count(&own, key).map(|n| n.min(100));
-    let failures = count(&own, "max_failures").and_then(positive).or(p.max_failures);
+    let number = |key: &str| count(&own, key).and_then(positive);
+    let failures = number("consecutive_5xx").or_else(|| number("max_failures")).or(p.max_failures);
+    let gateway = number("consecutive_gateway_failure").zip(number("enforcing_consecutive_gateway_failure"));
     Some(Ejection {
         interval: time("interval").or(set(p.interval)),
         base_time: time("base_ejection_time").or(set(p.base_ejection_time)),
         failures: failures.and_then(positive),
         enforcing_failures: percent("enforcing_consecutive_5xx").or(failures.filter(|n| *n == 0)),
-        gateway_errors: positive(p.consecutive_gateway_errors),
+        gateway_errors: gateway.map(|(errors, _)| errors).or(positive(p.consecutive_gateway_errors)),
+        enforcing_gateway_errors: gateway.map(|(_, percent)| percent).filter(|percent| *percent < 100),
         local_failures: positive(p.consecutive_local_failures),
         max_percent: percent("max_ejection_percent").or(p.max_ejection_percent),
         by_policy: policy.is_some_and(|p| !p.disabled),

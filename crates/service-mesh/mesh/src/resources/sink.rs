@@ -33,10 +33,11 @@ impl Resources {
             sourced_metadata: proxy.version >= Some(SOURCED_METADATA_SINCE),
             reads_metadata: false,
             embeds_access: proxy.kind == ProxyKind::TcpOnly && service.kind == ServiceKind::ConnectProxy,
+            max_request_headers_kb: crate::http::max_request_headers_kb(settings),
         };
         let plans = match proxy.kind {
-            ProxyKind::Planned { has_bootstrap, .. } => {
-                Some(Box::new(Plans::new(service, settings, has_bootstrap)))
+            ProxyKind::Planned { format, has_bootstrap } => {
+                Some(Box::new(Plans::new(service, settings, format, has_bootstrap)))
             }
             ProxyKind::Envoy | ProxyKind::TcpOnly => None,
         };
@@ -117,12 +118,15 @@ impl Resources {
 
     pub(crate) fn add_cluster(&mut self, plan: Cluster, style: Style) {
         let name = plan.name.clone();
-        let Some(plans) = &self.plans else {
+        let Some(plans) = &mut self.plans else {
             let children = Vec::from_iter(
                 (plan.discovery == Discovery::Catalog).then(|| (Kind::Endpoints, name.clone())),
             );
             return self.add_with(Kind::Cluster, name, &self.writer.cluster(&plan, style), children);
         };
+        if plan.ejection.is_some_and(|ejection| ejection.enforcing_gateway_errors.is_some()) {
+            plans.ignored.insert("EnforcingConsecutiveGatewayFailure".into());
+        }
         match plans.unsupported_in(&plan, &self.extensions) {
             Some(setting) => self.close_cluster(&name, &setting),
             // The cluster already fails closed. A second upstream that shares it must not overwrite it with a working cluster.

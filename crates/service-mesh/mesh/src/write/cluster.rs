@@ -183,7 +183,7 @@ fn ejection(e: &Ejection) -> Json {
         "consecutive_5xx": e.failures,
         "enforcing_consecutive_5xx": e.enforcing_failures,
         "consecutive_gateway_failure": e.gateway_errors,
-        "enforcing_consecutive_gateway_failure": e.gateway_errors.map(|_| 100),
+        "enforcing_consecutive_gateway_failure": e.gateway_errors.map(|_| e.enforcing_gateway_errors.unwrap_or(100)),
         "consecutive_local_origin_failure": e.local_failures,
         "split_external_local_origin_errors": e.local_failures.map(|_| true),
         "enforcing_success_rate": e.by_policy.then_some(0),

@@ -37,6 +37,8 @@ impl Writer {
             "access_log": plan.access_log.as_deref().map(|log| [access_log::of_filter(log)]),
             "upgrade_configs": [{ "upgrade_type": "websocket" }],
             "http2_protocol_options": (plan.protocol != Protocol::Http).then(|| json!({})),
+            "max_request_headers_kb": plan.max_request_headers_kb.or(self.max_request_headers_kb),
+            "server_name": Some(&plan.server_header).filter(|name| !name.is_empty()),
         });
         out["http_filters"] = self.http_filters(plan).into();
         match &plan.routes {
@@ -97,7 +99,8 @@ impl Writer {
             ForwardCert::Append | ForwardCert::Remove | ForwardCert::Replace => {}
         }
         out.extend(last.into_iter().flat_map(http_filter));
-        out.push(filter("envoy.filters.http.router", "http.router.v3.Router", json!({})));
+        let router = some(json!({ "suppress_envoy_headers": plan.suppress_envoy_headers.then_some(true) }));
+        out.push(filter("envoy.filters.http.router", "http.router.v3.Router", router));
         out
     }
 }

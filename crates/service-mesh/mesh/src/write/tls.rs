@@ -54,6 +54,7 @@ fn params(plan: &TlsParams) -> Json {
         "tls_minimum_protocol_version": plan.min_version.map(version),
         "tls_maximum_protocol_version": plan.max_version.map(version),
         "cipher_suites": list(&plan.cipher_suites),
+        "ecdh_curves": list(&plan.curves),
     }))
 }
 

@@ -5,7 +5,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Recorded resources of each plan format version, one JSON document per line.
-const RECORDED: &str = concat!(include_str!("format-1.jsonl"), include_str!("format-2.jsonl"));
+const RECORDED: &str =
+    concat!(include_str!("format-1.jsonl"), include_str!("format-2.jsonl"), include_str!("format-3.jsonl"));
 
 #[test]
 fn each_format_is_read_and_written_as_recorded() {

@@ -1,6 +1,6 @@
 //! The permitted TLS versions and cipher suites, in their order of preference.
 
-use proxy_plan::{TLS12_SUITES, TlsParams, TlsVersion};
+use proxy_plan::{CURVES, TLS12_SUITES, TlsParams, TlsVersion};
 use rustls::{
     CipherSuite, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::{CryptoProvider, ring},
@@ -39,6 +39,12 @@ pub(super) fn provider(params: &TlsParams) -> CryptoProvider {
     provider.signature_verification_algorithms = tls::signature_algorithms();
     provider.cipher_suites.retain(|suite| rank(suite).is_some());
     provider.cipher_suites.sort_by_key(rank);
+    if !params.curves.is_empty() {
+        let groups: [_; CURVES.len()] =
+            [ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
+        let known = params.curves.iter().filter_map(|name| CURVES.iter().position(|known| name == known));
+        provider.kx_groups = known.map(|at| groups[at]).collect();
+    }
     provider
 }
 
@@ -47,12 +53,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_permitted_curves_are_offered() {
+        use rustls::NamedGroup;
+        let curves = ["X25519MLKEM768", "P-384", "X25519"].map(Into::into).into();
+        let groups = provider(&TlsParams { curves, ..TlsParams::default() }).kx_groups;
+        assert_eq!(
+            Vec::from_iter(groups.iter().map(|group| group.name())),
+            [NamedGroup::secp384r1, NamedGroup::X25519]
+        );
+    }
+
+    #[test]
     fn only_permitted_suites_are_offered() {
         let suites = |min_version, max_version, names: &[&str]| {
             let params = TlsParams {
                 min_version,
                 max_version,
                 cipher_suites: names.iter().map(|&n| n.into()).collect(),
+                curves: Vec::new(),
             };
             provider(&params).cipher_suites.iter().map(SupportedCipherSuite::suite).collect::<Vec<_>>()
         };

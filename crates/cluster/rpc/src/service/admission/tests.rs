@@ -59,6 +59,36 @@ async fn a_write_is_counted_once_and_the_entry_can_always_be_changed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rate_limit_entry_with_priority_replaces_the_configured_limit() {
+    use crate::limits::{Mode, Rates};
+    use types::entry::{RateLimit, ServerRates};
+    let world = World::start().await;
+    let (client, token, leader) = (world.client([0, 1, 2]), SecretToken::default(), &world.dc1(0).service);
+    let set = |priority, write_rate| {
+        let config = Some(ServerRates { priority, write_rate, ..Default::default() });
+        let body = EntryBody::RateLimit(Box::new(RateLimit { config, ..Default::default() }));
+        let entry = Box::new(ConfigEntry { body, ..ConfigEntry::new(EntryKind::RateLimit, "global") });
+        client.submit(None, &token, Command::ConfigEntrySet { entry, cas: None })
+    };
+    set(false, Some(Decimal(0))).await.unwrap();
+    client.submit(None, &token, put("k", 1)).await.unwrap();
+
+    set(true, Some(Decimal::ONE)).await.unwrap();
+    leader.limits().set(Rates { mode: Mode::Enforcing, write: Some(0.0), ..Rates::default() });
+    client.submit(None, &token, put("k", 2)).await.unwrap();
+    let refused = client.submit(None, &token, put("k", 3)).await.unwrap_err();
+    assert!(matches!(refused, RequestError::RateLimited(_)), "{refused}");
+    client.query(key(), QueryOptions::default()).await.unwrap();
+
+    // An operator can change the entry even while it admits no write.
+    set(true, Some(Decimal(0))).await.unwrap();
+    set(true, None).await.unwrap();
+    client.submit(None, &token, put("k", 4)).await.unwrap();
+    set(false, None).await.unwrap();
+    assert!(leader.admit(true, tokio::time::Instant::now()).is_err());
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_what_servers_send_is_exempt() {
     let world = World::start().await;
     let service = &world.dc1(0).service;

@@ -209,9 +209,16 @@ async fn clone_token(ctx: &Ctx<'_>, accessor: &str, body: &[u8]) -> Result<Reply
     }
     let description = given.token.description;
     let description = if description.is_empty() { stored.description.clone() } else { description };
+    let name = if given.token.name.is_empty() { stored.name.clone() } else { given.token.name };
     let (accessor, secret) = (Str::default(), SecretToken::default());
-    let token =
-        AclToken { accessor, secret, description, index: RaftIndex::default(), ..AclToken::clone(&stored) };
+    let token = AclToken {
+        accessor,
+        secret,
+        name,
+        description,
+        index: RaftIndex::default(),
+        ..AclToken::clone(&stored)
+    };
     write_token(ctx, TokenWrite { token, ..TokenWrite::default() }).await
 }
 

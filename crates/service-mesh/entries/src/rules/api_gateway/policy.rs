@@ -28,7 +28,7 @@ pub(super) fn check_listeners(listeners: &[ApiGatewayListener]) -> Checked {
     let mut budget = patterns::entry_budget();
     for (i, l) in listeners.iter().enumerate() {
         let all = check_listener(l)
-            .and_then(|()| access::check("Access", &l.access, l.protocol == "http", &mut budget))
+            .and_then(|()| access::check("Access", &l.access, l.is_http(), &mut budget))
             .and_then(|()| listeners.iter().try_for_each(|other| check_pair(l, other)));
         all.map_err(|why| format!("Listeners[{i}].{why}"))?;
     }
@@ -60,6 +60,8 @@ fn check_pair(l: &ApiGatewayListener, other: &ApiGatewayListener) -> Checked {
         ("TLS.Passthrough", is_mixed || a.passthrough == b.passthrough),
         ("TLS.RedirectFrom", a.redirect_from == b.redirect_from),
         ("TrustedHops", l.trusted_hops == other.trusted_hops),
+        ("TLS.SDS", a.sds == b.sds),
+        ("MaxRequestHeadersKB", l.max_request_headers_kb == other.max_request_headers_kb),
         ("Override", override_jwt(l) == override_jwt(other)),
         ("Default", default_jwt(l) == default_jwt(other)),
     ];
@@ -71,7 +73,7 @@ fn check_pair(l: &ApiGatewayListener, other: &ApiGatewayListener) -> Checked {
 }
 
 fn check_listener(l: &ApiGatewayListener) -> Checked {
-    let http = l.protocol == "http";
+    let http = l.is_http();
     for (key, jwt) in [("Override.JWT", override_jwt(l)), ("Default.JWT", default_jwt(l))] {
         ensure(http || jwt.is_none(), || format!("{key} needs the protocol http"))?;
         jwt.map_or(Ok(()), |jwt| check_jwt(key, jwt))?;

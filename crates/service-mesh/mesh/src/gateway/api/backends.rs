@@ -4,7 +4,7 @@
 //! by placeholders in the chain.
 
 use super::Gateway;
-use crate::{clusters, resources::Resources, settings::Settings, sidecar::named_ports::Called};
+use crate::{clusters, resources::Resources, sidecar::named_ports::Called};
 use service_config::{
     View,
     api_gateway::{Externals, backends, destination, matches, splitter},
@@ -182,7 +182,7 @@ impl Gateway<'_> {
         };
         let name = clusters::name(chain, &resolver.target);
         if !out.has_cluster(&name) {
-            self.clusters.add_all(out, chain, &Settings::default());
+            self.clusters.add_all(out, chain, &self.limits(&[]));
         }
         name
     }

@@ -6,7 +6,6 @@ use crate::{
     http::{self, tcp_proxy},
     kind::Kind,
     resources::Resources,
-    settings::Settings,
 };
 use proxy_plan::{Chain, ChainMatch, Handler};
 use service_config::{
@@ -34,7 +33,7 @@ impl Gateway<'_> {
     }
 
     /// Returns the server names that a route matches on a port, each with whether TLS is passed through.
-    fn server_names(
+    pub(super) fn server_names(
         &self,
         entry: &ConfigEntry,
         route: &TcpRoute,
@@ -104,7 +103,7 @@ impl Gateway<'_> {
         }
         let owner = service.owner(&route.tenancy);
         let Some(chain) = self.chain_to(&route.tenancy, service, *port).transpose()? else { return Ok(None) };
-        self.clusters.add_all(out, &chain, &Settings::default());
+        self.clusters.add_all(out, &chain, &self.limits(&[]));
         let Some(Node::Resolver(resolver)) = chain.nodes.get(&chain.start) else {
             return Err(format!("{service} speaks {}, which a tcp-route does not route", chain.protocol));
         };

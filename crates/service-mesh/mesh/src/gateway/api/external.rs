@@ -7,7 +7,6 @@ use crate::{
     kind::Kind,
     plan::clusters,
     resources::{Resources, Style},
-    settings::Settings,
     tls::to_server,
 };
 use proxy_plan::{AltName, Certificate, ClientTls, Source, Trust, defaults::CONNECT_TIMEOUT};
@@ -38,8 +37,12 @@ impl Gateway<'_> {
             return name;
         }
         let protocol = if service.http2 { "http2" } else { "tcp" };
-        let mut plan =
-            clusters::of_policy(&name, &DestinationPolicy::default(), protocol, &Settings::default());
+        let mut plan = clusters::of_policy(
+            &name,
+            &DestinationPolicy::default(),
+            protocol,
+            &self.external_limits(route, &service.name),
+        );
         plan.connect_timeout = Some(CONNECT_TIMEOUT);
         match service.tls.as_ref().map(|tls| self.external_tls(out, tls, service.http2)) {
             None => {}

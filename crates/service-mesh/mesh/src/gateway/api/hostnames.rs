@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{Str, names::fold};
 
 /// The hostname patterns that match `host` (which may itself be a wildcard), most specific first.
-fn covering(host: &str) -> impl Iterator<Item = String> {
+pub(super) fn covering(host: &str) -> impl Iterator<Item = String> {
     let wildcards = host.match_indices('.').map(|(dot, _)| format!("*{}", &host[dot..]));
     [host.to_owned()].into_iter().chain(wildcards).chain(["*".to_owned()])
 }

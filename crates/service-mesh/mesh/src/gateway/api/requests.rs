@@ -5,7 +5,7 @@ use super::{
     access::{Guard, Required},
     backends::Served,
 };
-use crate::{Precedence, http, kind::Kind, paths, resources::Resources, routes, settings::Settings};
+use crate::{Precedence, http, kind::Kind, paths, resources::Resources, routes};
 use proxy_plan::{Action, ForwardedFor, Handler, Route, RouteTable, VirtualHost};
 use service_config::api_gateway::{Externals, effective_jwt, hosts};
 use std::{
@@ -89,7 +89,8 @@ impl Gateway<'_> {
                 by_host.entry(host).or_default().extend(own.map(|m| (m, rule)));
             }
         }
-        let (mut virtual_hosts, mut added, mut protocol) = (Vec::new(), BTreeSet::new(), "http");
+        let (mut virtual_hosts, mut added, mut protocol) =
+            (Vec::new(), BTreeSet::new(), if listener.is_http2() { "http2" } else { "http" });
         for (host, mut rules) in by_host {
             let priority = |rule: &Rule<'_>| if listener.route_priorities { rule.rule.priority } else { 0 };
             // Sort by descending precedence, because the proxy uses the first matching route.
@@ -109,7 +110,7 @@ impl Gateway<'_> {
                 // Rules share clusters, so add each only once.
                 let mut chain = served.without_placeholders();
                 chain.nodes.retain(|key, _| added.insert(key.clone()));
-                self.clusters.add_all(out, &chain, &Settings::default());
+                self.clusters.add_all(out, &chain, &self.limits(&[]));
             }
             virtual_hosts.push(VirtualHost { domains: vec![host.into()], ..routes::any_host(host, routes) });
         }
@@ -124,8 +125,13 @@ impl Gateway<'_> {
         };
         let handler = |out: &mut Resources, table: RouteTable| {
             let routes = out.add_routes(table);
-            let mut http =
-                http::routed(&format!("ingress_upstream_{}", listener.port), "http", routes, self.logs);
+            let mut http = http::routed(
+                &format!("ingress_upstream_{}", listener.port),
+                &listener.protocol,
+                routes,
+                self.logs,
+            );
+            self.set_headers(&mut http, listener);
             http.filters.clone_from(&filters);
             http.forwarded_for = listener.trusted_hops.map(ForwardedFor::Append);
             paths::protect_gateway(&mut http, self.mesh, true);

@@ -93,8 +93,13 @@ fn is_match(matcher: &Json, text: &str) -> bool {
     matcher["exact"] == text || matcher["prefix"].as_str().is_some_and(|prefix| text.starts_with(prefix))
 }
 
-const WRITER: Writer =
-    Writer { fetch_timeout: None, sourced_metadata: false, reads_metadata: false, embeds_access: false };
+const WRITER: Writer = Writer {
+    fetch_timeout: None,
+    sourced_metadata: false,
+    reads_metadata: false,
+    embeds_access: false,
+    max_request_headers_kb: None,
+};
 
 fn plan(entries: &[Arc<ConfigEntry>], default: bool, chain: Chain<'_>) -> Access {
     let issuers = Issuers::from([("okta".into(), ("okta".into(), "issuer".into()))]);

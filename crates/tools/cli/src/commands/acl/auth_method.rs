@@ -64,6 +64,8 @@ struct Method {
     max_token_ttl: String,
     #[serde(default)]
     token_locality: String,
+    #[serde(default)]
+    token_name_format: String,
     config: Option<Value>,
     #[serde(flatten)]
     record: Record,
@@ -134,6 +136,7 @@ fn describe(method: &Method, meta: bool, mut lines: Lines) -> String {
     lines.label("Description", &method.description);
     lines.some("MaxTokenTTL", &method.max_token_ttl);
     lines.some("TokenLocality", &method.token_locality);
+    lines.some("TokenNameFormat", &method.token_name_format);
     lines.meta(&method.record, meta);
     lines.finish()
 }

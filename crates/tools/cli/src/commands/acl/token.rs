@@ -90,6 +90,8 @@ pub(super) struct Token {
     #[serde(rename = "SecretID")]
     secret_id: String,
     #[serde(default)]
+    name: String,
+    #[serde(default)]
     description: String,
     #[serde(default)]
     local: bool,
@@ -189,6 +191,7 @@ pub(super) fn head(token: &Token, meta: bool) -> Lines {
     lines.label("AccessorID", &token.accessor_id);
     lines.label("SecretID", &token.secret_id);
     lines.owner(&token.record);
+    lines.some("Name", &token.name);
     lines.label("Description", &token.description);
     lines.label("Local", token.local);
     if !token.auth_method.is_empty() {
