@@ -136,13 +136,13 @@ fn of_counters(agent: &Agent) -> Vec<(Kind, String)> {
     if let dropped @ 1.. = grown(|c| c.dropped_no_key + c.dropped_mode) {
         found.push((
             Kind::GossipKeyMismatch,
-            format!("It has dropped {dropped} packets recently{}.", last(strangers.other_key)),
+            format!("Recently dropped packets: {dropped}{}.", last(strangers.other_key)),
         ));
     }
     if let refused @ 1.. = grown(|c| c.clusters_refused) {
         found.push((
             Kind::ForeignCluster,
-            format!("It has refused {refused} exchanges recently{}.", last(strangers.other_cluster)),
+            format!("Recently refused exchanges: {refused}{}.", last(strangers.other_cluster)),
         ));
     }
     if let refused @ 1.. = now.refused.saturating_sub(before.refused) {
@@ -154,7 +154,7 @@ fn of_counters(agent: &Agent) -> Vec<(Kind, String)> {
         });
         found.push((
             Kind::Overloaded,
-            format!("It has refused {refused} requests recently.{}", heaviest.unwrap_or_default()),
+            format!("Recently refused requests: {refused}.{}", heaviest.unwrap_or_default()),
         ));
     }
     found

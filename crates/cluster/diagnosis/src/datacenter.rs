@@ -60,8 +60,11 @@ impl Datacenter {
         let errors = BTreeSet::from_iter(
             self.answers.iter().filter_map(|one| one.result.as_ref().err().map(String::as_str)),
         );
-        let reason =
-            if errors.is_empty() { "not asked".to_owned() } else { Vec::from_iter(errors).join("; ") };
+        let reason = if errors.is_empty() {
+            "no server is known, or the token may ask none".to_owned()
+        } else {
+            Vec::from_iter(errors).join("; ")
+        };
         let down = reachability::down(&all);
         let is_missing = |server: &&Str| !down.contains(server) && all.iter().all(|one| one.node != **server);
         let missing = Vec::from_iter(self.servers().into_iter().filter(is_missing).map(Str::as_str));
@@ -107,6 +110,7 @@ impl Datacenter {
             }
         }
         let mut found = merged(found);
+        blame_missing_keys(&mut found);
         let are_all_down = !down.is_empty() && down == are_probed;
         let outage = if are_all_down { Kind::ServerDown } else { Kind::NoLeader };
         let outage_s = found.iter().filter(|one| one.kind == outage).map(|one| one.age_s).min();
@@ -150,6 +154,24 @@ impl Datacenter {
             "",
             format!("No server has served a snapshot in the last {}.", span(age_s)),
         ))
+    }
+}
+
+/// An agent that cannot decrypt gossip and also reaches no server's gossip port lacks the key. Otherwise it is the sender that does.
+fn blame_missing_keys(found: &mut Vec<Finding>) {
+    let is_effect = |one: &Finding| {
+        one.kind == Kind::NotJoined || (one.kind == Kind::GossipUnreachable && one.key == "outbound")
+    };
+    let nodes = |is_meant: &dyn Fn(&Finding) -> bool| {
+        BTreeSet::from_iter(found.iter().filter(|one| is_meant(one)).map(|one| one.node.clone()))
+    };
+    let keyless = &nodes(&is_effect) & &nodes(&|one| one.kind == Kind::GossipKeyMismatch);
+    found.retain(|one| !(is_effect(one) && keyless.contains(&one.node)));
+    for one in
+        found.iter_mut().filter(|one| one.kind == Kind::GossipKeyMismatch && keyless.contains(&one.node))
+    {
+        one.is_critical = true;
+        one.evidence += " It cannot gossip with the servers, so its own key is the wrong one.";
     }
 }
 

@@ -36,6 +36,11 @@ fn cause(failed: &[Attempt<'_>]) -> String {
 
 pub(crate) fn findings(all: &[&Observation]) -> Vec<Finding> {
     let down = down(all);
+    let doubt = if all.len() == 1 {
+        ". Only this agent has answered, so it may be the one that is cut off: ask another."
+    } else {
+        ""
+    };
     let mut found = Vec::from_iter(down.iter().map(|server| {
         let failed = Vec::from_iter(attempts(all).filter(|(_, probe)| probe.server == **server));
         let observers = names(failed.iter().map(|(from, _)| &from.node));
@@ -44,7 +49,7 @@ pub(crate) fn findings(all: &[&Observation]) -> Vec<Finding> {
             ..Finding::new(
                 Kind::ServerDown,
                 server,
-                format!("None of its ports answers {observers}. {}", cause(&failed)),
+                format!("None of its ports answers {observers}. {}{doubt}", cause(&failed)),
             )
         }
     }));

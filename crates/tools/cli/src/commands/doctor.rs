@@ -45,11 +45,12 @@ fn examine(session: &mut Context<'_, '_>) -> Result<Status, Failure> {
         answer.and_then(ApiResponse::ok).map_err(|error| {
             let is_older = matches!(error, ClientError::Status { status: 404, .. });
             let failure = Failure::request("Nothing was examined")(error);
-            failure.advise(if is_older {
-                "Ask an agent of Praetor 0.4.0 or later."
-            } else {
-                "Ask another agent with -http-addr."
-            })
+            match is_older {
+                true => {
+                    Failure { hint: Some("Ask an agent of Praetor 0.4.0 or later.".to_owned()), ..failure }
+                }
+                false => failure.advise("Ask another agent with -http-addr."),
+            }
         })
     })?;
     let report: Report = serde_json::from_slice(&body)
