@@ -69,6 +69,7 @@ impl Agent {
         self.dns.store(Arc::new(DnsConfig { token: self.dns.load().token.clone(), ..dns }));
         self.base.tls.install(material);
         self.service.limits().set(convert::rates(&new));
+        self.service.set_bridge_token(new.acl.tokens.migration_bridge.clone());
         // `filter_default` is not reloadable.
         self.base.metrics.set_filter(metering::filter(&new.telemetry, old.telemetry.filter_default));
         if let Some(http) = self.http.get() {

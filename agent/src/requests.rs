@@ -64,6 +64,7 @@ impl Requests {
             limits.measure(&base.metrics);
         }
         service.set_replication_token(base.tokens.replication());
+        service.set_bridge_token(config.acl.tokens.migration_bridge.clone());
         base.tasks.spawn("server health", service.clone().check_servers(base.tasks.shutdown().clone()));
         base.tasks.spawn_cancellable("overload", service.clone().supervise());
         let ports = metering::ports(&service, config.server, &base.metrics);

@@ -23,12 +23,12 @@ getent passwd praetor >/dev/null ||
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload || true
   # The unit has no start timeout, so the wait is bounded here.
-  [ "$1" -eq 1 ] || timeout 90 systemctl try-restart praetor.service praetor-snapshot.service || true
+  [ "$1" -eq 1 ] || timeout 90 systemctl try-restart praetor.service praetor-snapshot.service praetor-bridge.service || true
 fi
 
 %preun
 if [ "$1" -eq 0 ]; then
-  [ ! -d /run/systemd/system ] || systemctl disable --now praetor-snapshot.service praetor.service || true
+  [ ! -d /run/systemd/system ] || systemctl disable --now praetor-bridge.service praetor-snapshot.service praetor.service || true
   [ "$(readlink /usr/bin/consul)" != praetor ] || rm /usr/bin/consul
 fi
 

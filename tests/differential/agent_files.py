@@ -33,7 +33,7 @@ BASE = {
 }
 # Keys that Consul Community Edition lacks, and those that make an agent use a socket or a program of the host.
 LEFT_OUT = re.compile(
-    r"audit|log_libraries|unknown_node_grace_period|read_replica|acl\.tokens\.initial_nodes|autopilot\.redundancy_zone_tag"
+    r"audit|log_libraries|unknown_node_grace_period|read_replica|acl\.tokens\.(initial_nodes|migration_bridge)|autopilot\.redundancy_zone_tag"
     r"|external_checks|autopilot\.upgrade_version_tag|autopilot\.disable_upgrade_migration"
     r"|(.*\.)?(destination_)?(namespace|partition)$|service\.ports|.*local_service_ports|.*destination_port|service\.proxy\.expose\.port"
     r"|enable_syslog|enable_(local_)?script_checks|check\.(docker_container_id|os_service)"

@@ -54,7 +54,9 @@ async fn scan(agent: &Agent, subject: &str, find: fn(&Store) -> Vec<Finding>, fo
 pub(super) async fn add_findings(agent: &Agent, found: &mut Found) {
     let Some(server) = leading(agent) else { return };
     let store = Store::clone(&server.hub.load());
-    found.findings.extend([of_servers(agent, server), of_ca(agent, &store)].concat());
+    found
+        .findings
+        .extend([of_servers(agent, server), of_ca(agent, &store), of_bridge(agent, &store)].concat());
     scan(agent, "gateways and services", |store| [of_gateways(store), below_minimum(store)].concat(), found)
         .await;
     add_peers(agent, &store, found).await;
@@ -95,8 +97,10 @@ fn of_servers(agent: &Agent, server: &Server) -> Vec<Finding> {
         Vec::from_iter(report.servers.iter().filter(|one| !one.healthy && !one.leader).map(|one| {
             let silent_s =
                 Some(one.last_contact.as_secs()).filter(|seconds| *seconds < agent.doctor.uptime_s());
-            let contact = silent_s
-                .map_or_else(|| "has never answered".to_owned(), |s| format!("answered {} ago", span(s)));
+            let contact = silent_s.map_or_else(
+                || "has not answered this leader".to_owned(),
+                |s| format!("answered {} ago", span(s)),
+            );
             let evidence = format!(
                 "Autopilot finds it unhealthy. It {contact}, and lacks {} entries.",
                 last - one.last_index
@@ -144,6 +148,16 @@ fn of_ca(agent: &Agent, store: &Store) -> Vec<Finding> {
         }
     }));
     found
+}
+
+fn of_bridge(agent: &Agent, store: &Store) -> Vec<Finding> {
+    let is_current = || {
+        let all = read(store, &Query::Sessions { tenancy: Tenancy::default() });
+        matches!(all, QueryResult::Sessions(all) if all.iter().any(|session| session.name == api::bridge::HEARTBEAT))
+    };
+    let is_failing = !agent.base.config.load().acl.tokens.migration_bridge.is_empty() && !is_current();
+    let evidence = "No bridge has renewed its session, which it does only while it is current.";
+    Vec::from_iter(is_failing.then(|| Finding::new(Kind::BridgeFailing, "", evidence)))
 }
 
 fn of_gateways(store: &Store) -> Vec<Finding> {

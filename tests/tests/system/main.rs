@@ -10,6 +10,7 @@ mod auto_join;
 mod automated_upgrade;
 mod backups;
 mod bad_input;
+mod bridge;
 mod ca;
 mod changes;
 mod clients;

@@ -18,7 +18,7 @@ pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
     }
     tree.write("THIRD-PARTY-LICENSES", 0o644, &parts.notices)?;
     if parts.target.is_linux() {
-        for file in ["praetor.service", "praetor-snapshot.service", "praetor.hcl"] {
+        for file in ["praetor.service", "praetor-snapshot.service", "praetor-bridge.service", "praetor.hcl"] {
             tree.copy(file, 0o644, &parts.root.join("packaging").join(file))?;
         }
     }

@@ -39,7 +39,7 @@ pub(super) fn install(parts: &Parts<'_>, tree: &Tree, zsh_dir: &str) -> Result<(
     for (name, path) in &parts.programs {
         tree.copy(&format!("usr/bin/{name}"), 0o755, path)?;
     }
-    for unit in ["praetor.service", "praetor-snapshot.service"] {
+    for unit in ["praetor.service", "praetor-snapshot.service", "praetor-bridge.service"] {
         tree.copy(&format!("usr/lib/systemd/system/{unit}"), 0o644, &packaging.join(unit))?;
     }
     tree.copy("etc/praetor.d/praetor.hcl", 0o640, &packaging.join("praetor.hcl"))?;

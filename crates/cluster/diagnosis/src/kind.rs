@@ -146,6 +146,10 @@ kinds! {
         "The primary datacenter is another cluster than before."
         "This secondary keeps what the primary lacks, so deletions are not replicated."
         "Restore the primary's backup, or accept the new primary as `praetor operator federation` describes.";
+    BridgeFailing "bridge-failing" Critical 30
+        "No migration bridge keeps this datacenter and Consul current."
+        "Each keeps the last health of the other's hosts. Changed keys, intentions and revoked tokens do not arrive."
+        "Start `praetor migrate bridge`, or read its log. After the migration, remove `acl.tokens.migration_bridge`.";
     ReplicationFailing "replication-failing" Warning 30
         "Replication from the primary datacenter fails."
         "New and revoked tokens, intentions or keys do not reach this datacenter."
@@ -201,7 +205,7 @@ kinds! {
     NodeFailed "node-failed" Warning 60
         "A client agent has failed."
         "Its services count as critical, and its sessions have ended."
-        "Start it. If it is gone for good, run `praetor force-leave -prune NAME`.";
+        "Start it, or if it runs, ask it with `praetor doctor`. If it is gone for good, run `praetor force-leave -prune NAME`.";
     PeeringFailing "peering-failing" Warning 30
         "The stream to a cluster peer fails."
         "Imported services keep their last known instances and health."

@@ -26,6 +26,12 @@ impl Path {
     }
 }
 
+impl std::fmt::Display for Path {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 impl From<&str> for Path {
     fn from(text: &str) -> Self {
         Self(utf8_percent_encode(text, STEPS).to_string())

@@ -6,6 +6,7 @@
 //! Pure: works on bytes and on the records of `types`; knows no HTTP, no state, no clock.
 
 pub mod awaited;
+pub mod bridge;
 pub mod chain;
 pub mod decode;
 pub mod duration;

@@ -23,6 +23,8 @@ pub(crate) enum Cause<'a> {
     NoWildcardNamespace,
     /// The response is larger than the client accepts.
     ResponseTooLarge,
+    /// The servers are set up for a migration, and refuse a write to what Consul owns.
+    OwnedByConsul,
     /// The cluster or the token is unusable, so every further write would fail too.
     Outage,
 }
@@ -36,6 +38,7 @@ impl Cause<'_> {
             Self::UnknownEntryKind(kind) => message.contains(&format!("invalid config entry kind: {kind}")),
             Self::NoWildcardNamespace => message.contains(r#"Namespace "*" does not exist"#),
             Self::ResponseTooLarge => message.contains("length limit exceeded"),
+            Self::OwnedByConsul => message.contains("Consul owns this data"),
             Self::Outage => OUTAGES.iter().any(|outage| message.contains(outage)),
         }
     }

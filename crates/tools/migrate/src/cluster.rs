@@ -78,6 +78,42 @@ impl Cluster {
         self.client.call(method, path, params, body, REQUEST_TIMEOUT).await.map_err(|e| self.error(e))
     }
 
+    /// Makes a blocking query that waits for at most `wait`, and fails if ACLs have filtered its response.
+    pub(crate) async fn blocking(
+        &self,
+        path: Path,
+        index: u64,
+        wait: Duration,
+    ) -> Result<(u64, Value), Error> {
+        let params = [("index", index.to_string()), ("wait", format!("{}s", wait.as_secs()))];
+        // The servers add up to a sixteenth of the wait.
+        let limit = wait + wait / 16 + Duration::from_secs(30);
+        let answer = self.client.call(Method::GET, path.clone(), &params, Vec::new(), limit).await;
+        self.whole(&path, &answer.map_err(|e| self.error(e))?)
+    }
+
+    /// The index and the JSON of a response that ACLs have not filtered.
+    pub(crate) fn whole(&self, path: &Path, answer: &ApiResponse) -> Result<(u64, Value), Error> {
+        if is_filtered(answer) {
+            return Err(self.error(format!("{path}: ACLs hide part of the response from the token")));
+        }
+        Ok((answer.index, self.decode(&path.to_string(), answer)?))
+    }
+
+    /// Sends JSON with PUT, and fails unless the status is 200.
+    pub(crate) async fn put(&self, path: Path, params: Params, body: &Value) -> Result<Value, Error> {
+        let answer = self.call(Method::PUT, path.clone(), &params, body.to_string().into_bytes()).await?;
+        if answer.status == 200 && answer.body.is_empty() {
+            Ok(Value::Null)
+        } else {
+            self.decode(&path.to_string(), &answer)
+        }
+    }
+
+    pub(crate) fn has_token(&self) -> bool {
+        self.has_token
+    }
+
     /// Makes a consistent read and returns the response, whatever its status.
     /// Stale data could make the copy delete an object or bring back a deleted one.
     pub(crate) async fn get(&self, path: impl Into<Path>, mut params: Params) -> Result<ApiResponse, Error> {
@@ -102,11 +138,7 @@ impl Cluster {
     }
 
     pub(crate) async fn json_with(&self, path: &str, params: Params) -> Result<Value, Error> {
-        let answer = self.get(path, params).await?;
-        if is_filtered(&answer) {
-            return Err(self.error(format!("{path}: ACLs hide part of the response from the token")));
-        }
-        self.decode(path, &answer)
+        Ok(self.whole(&path.into(), &self.get(path, params).await?)?.1)
     }
 
     /// Finds out which cluster this is, and what it supports.

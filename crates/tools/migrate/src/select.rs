@@ -73,7 +73,15 @@ impl Selection {
     }
 
     pub(crate) fn exclude_acls(&mut self) {
-        self.exclude.extend(Kind::ACL.map(|kind| Selector { kind, name: String::new(), is_prefix: true }));
+        self.exclude_kinds(&Kind::ACL);
+    }
+
+    pub(crate) fn exclude_kinds(&mut self, kinds: &[Kind]) {
+        self.exclude.extend(kinds.iter().map(|&kind| Selector {
+            kind,
+            name: String::new(),
+            is_prefix: true,
+        }));
     }
 
     pub(crate) fn covers(&self, id: &Id) -> bool {

@@ -7,6 +7,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use types::acl::{ANONYMOUS, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, HIDDEN};
 
+/// The node metadata that names the cluster from which a node is mirrored.
+pub(crate) const MIRROR_KEY: &str = "praetor-mirror-of";
+/// The ID of `serfHealth` in a mirror. A leader deregisters a node that has that check and is not a member.
+pub(crate) const MIRRORED_HEALTH: &str = "mirroredSerfHealth";
 /// The reason for skipping a node that runs an agent.
 const AGENT: &str = "an agent runs on this node";
 /// Fields with user-defined keys and values.
@@ -236,11 +240,17 @@ fn query(scope: &Scope, row: Value) -> (Id, Object) {
     (id, query)
 }
 
+/// Whether `migrate bridge` has written `node`.
+pub(crate) fn is_mirrored(node: &Value) -> bool {
+    node["Meta"].get(MIRROR_KEY).is_some()
+}
+
 /// Whether an agent runs on `node`, a row of `/v1/internal/ui/nodes`. The node metadata is checked too, because an agent can register it
 /// before its `serfHealth` check exists.
 pub(crate) fn has_agent(node: &Value) -> bool {
     items(&node["Checks"]).iter().any(|check| text(check, "CheckID") == "serfHealth")
         || node["Meta"].get("consul-network-segment").is_some()
+        || is_mirrored(node)
 }
 
 /// Builds a placeholder that makes the copy skip a node, because an agent runs on that node.
@@ -251,6 +261,15 @@ pub(crate) fn agent_node(scope: &Scope, name: &str) -> (Id, Object) {
 
 pub(crate) fn is_agent(object: &Object) -> bool {
     object.hold == Some(Hold::Skip(AGENT))
+}
+
+/// A service instance as another cluster is to store it.
+pub(crate) fn instance(scope: &Scope, mut service: Value) -> Value {
+    // Drop virtual IPs, because each cluster assigns its own.
+    if let Some(addresses) = service.get_mut("TaggedAddresses").and_then(Value::as_object_mut) {
+        addresses.retain(|tag, _| !tag.starts_with("consul-virtual"));
+    }
+    finish(scope, service, &[], Vec::new()).body
 }
 
 /// Converts an external node and its services in one namespace to `/v1/catalog/register` bodies. Each body includes the checks, so that
@@ -280,12 +299,7 @@ pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec
     };
     let mut out = Vec::new();
     for service in items(&row["Services"]) {
-        let (id, mut service) = (text(service, "ID"), service.clone());
-        // Drop virtual IPs, because each cluster assigns its own.
-        if let Some(addresses) = service.get_mut("TaggedAddresses").and_then(Value::as_object_mut) {
-            addresses.retain(|tag, _| !tag.starts_with("consul-virtual"));
-        }
-        let service = finish(scope, service, &[], Vec::new()).body;
+        let (id, service) = (text(service, "ID"), instance(scope, service.clone()));
         let body = json!({ "Node": name, "SkipNodeUpdate": true, "Service": service, "Checks": checks(id) });
         let id = Id::new(Kind::Service, scope, &format!("{}/{id}", name.replace('/', "%2F")));
         out.push((id, finish(scope, body, &[], vec![node.clone()])));

@@ -4,6 +4,7 @@ use crate::{
     Cluster, Error,
     copy::report::plural,
     object::{items, text},
+    shape::MIRRORED_HEALTH,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -52,6 +53,9 @@ pub struct Host {
     pub node: String,
     /// The time until the leader may remove it, if the leader has announced one.
     pub seconds_left: Option<u64>,
+    /// Whether a bridge mirrors it from Consul, and so keeps it.
+    #[serde(rename = "Mirrored")]
+    pub is_mirror: bool,
 }
 
 /// The hosts of one partition, those that need attention first.
@@ -74,7 +78,7 @@ pub async fn read(cluster: &Cluster, now_ms: u64) -> Result<Status, Error> {
     if !cluster.profile().await?.praetor {
         return Err(cluster.error("it is a Consul agent; ask a Praetor agent"));
     }
-    let filter = vec![("filter", format!("CheckID == {SERF_HEALTH:?}"))];
+    let filter = vec![("filter", format!("CheckID == {SERF_HEALTH:?} or CheckID == {MIRRORED_HEALTH:?}"))];
     let checks = cluster.json_with("/v1/health/state/any", [cluster.tenancy(), filter].concat()).await?;
     let servers = cluster.json_with("/v1/catalog/service/consul", cluster.tenancy()).await?;
     let members = cluster.json_with("/v1/agent/members", cluster.tenancy()).await?;
@@ -96,6 +100,7 @@ impl Status {
             };
             let seconds_left = deadline_ms.map(|end| end.saturating_sub(now_ms) / 1000);
             Host {
+                is_mirror: text(check, "CheckID") == MIRRORED_HEALTH,
                 state,
                 node: node.to_owned(),
                 seconds_left: seconds_left.filter(|_| state != State::Moved),
@@ -114,7 +119,7 @@ impl fmt::Display for Status {
             writeln!(f, "{:15}{}", state.as_str(), node.escape_debug())?;
         }
         write!(f, "{} moved, {} remaining", plural(self.moved, "host"), self.remaining)?;
-        let awaited = self.hosts.iter().filter(|host| host.state == State::Remaining);
+        let awaited = self.hosts.iter().filter(|host| host.state == State::Remaining && !host.is_mirror);
         match awaited.map(|host| host.seconds_left).min() {
             None => Ok(()),
             Some(None) => {

@@ -193,6 +193,7 @@ pub(super) fn acl(r: &Reader<'_>) -> AclSettings {
             default: token("default"),
             dns: token("dns"),
             replication: token("replication"),
+            migration_bridge: token("migration_bridge"),
         },
     }
 }

@@ -31,6 +31,7 @@ const ACL_TOKENS: &[Field] = &[
         Enterprise,
     ),
     key("master", Text),
+    key("migration_bridge", Text),
     key("replication", Text),
 ];
 

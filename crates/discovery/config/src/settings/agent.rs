@@ -68,6 +68,8 @@ pub struct AclTokens {
     pub dns: SecretToken,
     /// Replication in secondary datacenters.
     pub replication: SecretToken,
+    /// The only token that may write what Consul owns during a migration.
+    pub migration_bridge: SecretToken,
 }
 
 /// Access control.

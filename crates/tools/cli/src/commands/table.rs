@@ -161,6 +161,7 @@ pub(crate) static ALL: &[Entry] = &[
         "Migrate from or to Consul",
         "Checks a Consul cluster, and copies data between clusters.",
     ),
+    C(&migrate::bridge::COMMAND),
     C(&migrate::check::COMMAND),
     C(&migrate::copy::COMMAND),
     C(&migrate::status::COMMAND),

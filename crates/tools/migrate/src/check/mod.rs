@@ -7,8 +7,14 @@ mod objects;
 pub use files::{Machine, files};
 pub use live::cluster;
 
-use crate::{cluster::one_line, copy::report::plural};
+use crate::{Cluster, cluster::one_line, copy::report::plural};
 use serde::Serialize;
+
+/// Lists what stands in the way of `migrate bridge` to the cluster, and the policy that it needs.
+pub async fn bridge(cluster: &Cluster) -> Vec<Finding> {
+    let unchecked = |error| vec![Finding::new(Severity::Error, "bridge", format!("not checked: {error}"))];
+    crate::bridge::setup::obstacles(cluster).await.unwrap_or_else(unchecked)
+}
 
 /// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]

@@ -25,6 +25,7 @@ use report::{Findings, Report};
 use runtime::WallClock;
 use serde_json::json;
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     time::Duration,
@@ -90,6 +91,7 @@ pub async fn run(
         report,
         simulated: BTreeSet::new(),
         followed: None,
+        is_in_sync: &Cell::default(),
     };
     let (follow, owner) = (copy.options.follow, copy.record.owner.clone());
     if follow {
@@ -112,6 +114,37 @@ pub async fn run(
             .warn(&format!("could not delete the key {} in the destination", guard::key(&source_name)));
     }
     outcome
+}
+
+/// Keeps the selected objects of `dest` equal to those of `source`. Nobody else may write them there, so no record is kept, and the next
+/// run can be on another host.
+pub(crate) async fn replicate(
+    (source, dest): (&Cluster, &Cluster),
+    mut selection: Selection,
+    clock: &dyn WallClock,
+    print: &mut dyn FnMut(&str),
+    is_in_sync: &Cell<bool>,
+) -> Result<(), Error> {
+    let mut report = Report::new(print, false);
+    let (from, to) = (source.profile().await?, dest.profile().await?);
+    let (_, dest_name) = names((source, dest), &from, &to).await?;
+    compare_acls((source, dest), &from, &to, &mut selection, &mut report).await?;
+    let options = Options { selection, follow: true, overwrite: true, prune: true, ..Options::default() };
+    let (record, simulated) = Default::default();
+    let mut copy = Copier {
+        source,
+        dest,
+        from,
+        to,
+        options,
+        clock,
+        record,
+        report,
+        simulated,
+        followed: None,
+        is_in_sync,
+    };
+    copy.run(&dest_name).await.map(drop)
 }
 
 /// Returns the IDs that identify the two clusters in the copy's state file and marker key. Fails if both are the same cluster.
@@ -167,6 +200,8 @@ struct Copier<'a> {
     /// The namespaces that a dry run would have created.
     simulated: BTreeSet<Scope>,
     followed: Option<FollowedKeys>,
+    /// Whether the last round of each group has left no conflict or error.
+    is_in_sync: &'a Cell<bool>,
 }
 
 /// State that `-follow` keeps after an error-free KV copy, so that the next copy covers only changed keys.
@@ -218,6 +253,7 @@ impl Copier<'_> {
                 self.report.group(group, findings);
             }
             let in_sync = self.report.status();
+            self.is_in_sync.set(in_sync);
             if !self.options.follow || waiting.is_empty() {
                 return Ok(in_sync);
             }

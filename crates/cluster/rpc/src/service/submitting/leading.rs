@@ -27,6 +27,7 @@ impl Service {
         if server.consensus.is_congested() && current::origin().is_some_and(|origin| !origin.is_urgent) {
             return Err(RequestError::RateLimited(text::shed("too many writes in progress", 1).into()));
         }
+        self.check_owner(server, &write.token, &write.command)?;
         let class = cost::class_of(&write.command);
         let admitted = match class {
             Some(class) => current::admit_write(class).await?,

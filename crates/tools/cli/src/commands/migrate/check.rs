@@ -1,6 +1,6 @@
 //! `migrate check`.
 
-use super::{PROBLEMS, in_runtime, show, wants_json};
+use super::{PROBLEMS, in_runtime, show};
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome, snapshot::inspect::losses},
     flags::{Flag, Kind},
@@ -22,6 +22,11 @@ pub(crate) static COMMAND: Command = Command {
             finds errors.",
     flags: &[
         Flag::new(
+            "bridge",
+            Kind::Bool,
+            "Also check the cluster for `migrate bridge`, and print the policy that it needs.",
+        ),
+        Flag::new(
             "config-format",
             Kind::Text,
             "Format of all files: hcl or json. Default: by file extension.",
@@ -40,7 +45,7 @@ pub(crate) static COMMAND: Command = Command {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     let flags = &session.flags;
-    let is_json = wants_json(session)?;
+    let (is_json, is_bridged) = (session.wants_json()?, flags.bool("bridge"));
     let (local, env) = (session.local, load::env(session.env.get("CONSUL_INTRO_TOKEN").map(str::to_owned)));
     let startup = |config: &config::RuntimeConfig| local.startup_problems(config);
     let machine = Machine { env: &env, startup: &startup };
@@ -62,13 +67,18 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     if (flags.args.is_empty() && snapshot.is_none())
         || flags.bool("live")
+        || is_bridged
         || flags.given("http-addr").is_some()
     {
         let settings = session.settings()?;
         findings.extend(in_runtime(async |tasks| {
             let cluster = Cluster::new("agent", settings, tasks).map_err(|e| Failure::new(e.to_string()))?;
             let found = check::cluster(&cluster, &machine, SystemClock.unix_ms()).await;
-            found.map_err(|e| Failure::new(format!("Error checking the cluster: {e}")))
+            let mut found = found.map_err(|e| Failure::new(format!("Error checking the cluster: {e}")))?;
+            if is_bridged {
+                found.extend(check::bridge(&cluster).await);
+            }
+            Ok(found)
         })?);
     }
     let summary = Summary::new(findings);

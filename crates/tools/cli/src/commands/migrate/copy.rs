@@ -1,18 +1,16 @@
 //! `migrate copy`.
 
-use super::{PROBLEMS, in_runtime};
+use super::{
+    PROBLEMS, in_runtime,
+    sides::{settings, text, with_sides},
+};
 use crate::{
     child::Signals,
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
 };
-use api_client::Settings;
 use migrate::{Cluster, Selection, copy::Options};
 use std::path::{Path, PathBuf};
-
-const fn text(name: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, Kind::Text, help)
-}
 
 pub(crate) static COMMAND: Command = Command {
     path: "migrate copy",
@@ -26,7 +24,7 @@ pub(crate) static COMMAND: Command = Command {
             config:service-resolver/web. The kinds are kv, config, query, namespace,\n\
             partition, acl (policy, role, token, auth-method, binding-rule) and catalog\n\
             (node, service).",
-    flags: &[
+    flags: &with_sides::<7, 23>([
         Flag::new("dry-run", Kind::Bool, "Print what would change, and change nothing."),
         Flag::new("exclude", Kind::List, "Leave out what this selector matches. May be repeated."),
         Flag::new("follow", Kind::Bool, "Keep the destination current until interrupted."),
@@ -37,43 +35,10 @@ pub(crate) static COMMAND: Command = Command {
             "state-dir",
             "Directory for the record of what was copied. Default: ~/.local/state/praetor/migrate.",
         ),
-        text("source-addr", "HTTP API address of the source. [SOURCE_CONSUL_HTTP_ADDR]"),
-        text("source-token", "ACL token for the source. [SOURCE_CONSUL_HTTP_TOKEN]"),
-        text("source-token-file", "File that contains that token. [SOURCE_CONSUL_HTTP_TOKEN_FILE]"),
-        text("source-ca-file", "CA certificate file for verifying the source. [SOURCE_CONSUL_CACERT]"),
-        text("source-ca-path", "CA certificate directory for verifying the source. [SOURCE_CONSUL_CAPATH]"),
-        text("source-client-cert", "Client certificate file for the source. [SOURCE_CONSUL_CLIENT_CERT]"),
-        text("source-client-key", "Private key file for -source-client-cert. [SOURCE_CONSUL_CLIENT_KEY]"),
-        text("source-tls-server-name", "Server name of the source. [SOURCE_CONSUL_TLS_SERVER_NAME]"),
-        text("dest-addr", "HTTP API address of the destination. [DEST_CONSUL_HTTP_ADDR]"),
-        text("dest-token", "ACL token for the destination. [DEST_CONSUL_HTTP_TOKEN]"),
-        text("dest-token-file", "File that contains that token. [DEST_CONSUL_HTTP_TOKEN_FILE]"),
-        text("dest-ca-file", "CA certificate file for verifying the destination. [DEST_CONSUL_CACERT]"),
-        text("dest-ca-path", "CA certificate directory for verifying the destination. [DEST_CONSUL_CAPATH]"),
-        text("dest-client-cert", "Client certificate file for the destination. [DEST_CONSUL_CLIENT_CERT]"),
-        text("dest-client-key", "Private key file for -dest-client-cert. [DEST_CONSUL_CLIENT_KEY]"),
-        text("dest-tls-server-name", "Server name of the destination. [DEST_CONSUL_TLS_SERVER_NAME]"),
-    ],
+    ]),
     common: Common::None,
     run,
 };
-
-/// Returns the connection settings of the source or target cluster. The usual `CONSUL_*` variables are ignored, so that one cluster's token
-/// is never sent to the other.
-fn settings(session: &mut Context<'_, '_>, side: &str) -> Result<Settings, Failure> {
-    let Context { flags, env, io, .. } = session;
-    let prefix = side.to_uppercase();
-    let flag = |name: &str| flags.given(&format!("{side}-{}", name.trim_start_matches("http-")));
-    let var = |name: &str| match name.starts_with("CONSUL_") {
-        true => env.get(&format!("{prefix}_{name}")),
-        false => env.get(name),
-    };
-    if flag("http-addr").or_else(|| var("CONSUL_HTTP_ADDR")).is_none_or(str::is_empty) {
-        return Err(Failure::new(format!("Missing -{side}-addr or {prefix}_CONSUL_HTTP_ADDR")));
-    }
-    Settings::read(&flag, &var, |warning| io.warn(warning))
-        .map_err(|e| Failure::new(format!("Invalid -{side}-* option: {e}")))
-}
 
 fn state_dir(session: &Context<'_, '_>) -> Result<PathBuf, Failure> {
     let home = || session.env.get("HOME").map(|home| Path::new(home).join(".local/state"));
@@ -98,7 +63,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if options.follow && (options.dry_run || options.prune) {
         return Err(Failure::new("-follow cannot be combined with -dry-run or -prune"));
     }
-    let (source, dest) = (settings(session, "source")?, settings(session, "dest")?);
+    let (source, dest) = (settings(session, "source", true)?, settings(session, "dest", true)?);
     let in_sync = in_runtime(async |tasks| {
         let connect = |role, settings| {
             Cluster::new(role, settings, tasks.clone())

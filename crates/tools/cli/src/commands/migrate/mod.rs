@@ -1,22 +1,15 @@
-//! `migrate check`, `migrate copy` and `migrate status`.
+//! The `migrate` commands.
 
+pub(super) mod bridge;
 pub(super) mod check;
 pub(super) mod copy;
+mod sides;
 pub(super) mod status;
 
 use super::{Context, Failure};
 
 /// Exit code when the command ran and found problems.
 const PROBLEMS: i32 = 2;
-
-/// Whether `-format` asks for JSON.
-fn wants_json(session: &Context<'_, '_>) -> Result<bool, Failure> {
-    match session.flags.text("format") {
-        "" | "text" => Ok(false),
-        "json" => Ok(true),
-        other => Err(Failure::new(format!("Invalid -format {other:?}: must be text or json"))),
-    }
-}
 
 /// Prints a result as text or as JSON.
 fn show(

@@ -1,6 +1,6 @@
 //! `migrate status`.
 
-use super::{PROBLEMS, in_runtime, show, wants_json};
+use super::{PROBLEMS, in_runtime, show};
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
@@ -22,7 +22,7 @@ pub(crate) static COMMAND: Command = Command {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
-    let (is_json, settings) = (wants_json(session)?, session.settings()?);
+    let (is_json, settings) = (session.wants_json()?, session.settings()?);
     let status = in_runtime(async |tasks| {
         let cluster = Cluster::new("agent", settings, tasks).map_err(|e| Failure::new(e.to_string()))?;
         let read = status::read(&cluster, SystemClock.unix_ms()).await;

@@ -1,0 +1,176 @@
+//! `migrate bridge`: lets Consul and Praetor serve one datacenter while its hosts move.
+//!
+//! The process that holds a lock in Consul runs three things: `mirror` for the catalog in both directions, the copy of what Consul owns, and
+//! a heartbeat in Praetor, whose absence `doctor` reports.
+
+mod mirror;
+mod node;
+mod plan;
+mod queue;
+mod session;
+pub(crate) mod setup;
+mod watch;
+
+use crate::{Cluster, Error, Selection, copy, object::Kind};
+use mirror::Mirror;
+use runtime::WallClock;
+use session::Session;
+use std::{
+    cell::{Cell, RefCell},
+    convert::Infallible,
+    time::Duration,
+};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// The interval of renewals, and of attempts to get the lock.
+const BEAT: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The clusters of one datacenter.
+#[derive(Clone, Copy)]
+pub struct Clusters<'a> {
+    /// The old cluster.
+    pub consul: &'a Cluster,
+    /// The new one, with the token that its servers name in `acl.tokens.migration_bridge`.
+    pub praetor: &'a Cluster,
+    /// The new one without that token, to see that its servers refuse other writers.
+    pub praetor_anonymous: &'a Cluster,
+}
+
+struct Bridge<'a> {
+    clusters: Clusters<'a>,
+    selection: Selection,
+    clock: &'a dyn WallClock,
+    print: &'a dyn Fn(&str),
+    lock: Session<'a>,
+    heartbeat: Session<'a>,
+    /// The last state that was printed.
+    state: RefCell<String>,
+}
+
+/// Runs the bridge until `stop` completes, and passes each line of output to `print`.
+///
+/// # Errors
+/// The clusters are not set up for it, or no longer are. Failed requests are printed and repeated.
+pub async fn run(
+    clusters: Clusters<'_>,
+    selection: Selection,
+    clock: &dyn WallClock,
+    stop: impl Future<Output = ()>,
+    print: &dyn Fn(&str),
+) -> Result<(), Error> {
+    let (lock, heartbeat) = (Session::new(clusters.consul), Session::new(clusters.praetor));
+    let bridge = Bridge { clusters, selection, clock, print, lock, heartbeat, state: RefCell::default() };
+    let outcome = tokio::select! {
+        error = bridge.persist() => Err(error),
+        () = stop => Ok(()),
+    };
+    bridge.release().await;
+    outcome
+}
+
+impl Bridge<'_> {
+    fn say(&self, state: &str) {
+        if self.state.replace(state.to_owned()) != state {
+            (self.print)(state);
+        }
+    }
+
+    async fn persist(&self) -> Error {
+        loop {
+            match self.attempt().await {
+                Err(Error::Request(why)) => self.say(&format!("Not bridging: {why}")),
+                Err(fatal @ Error::Fatal(_)) => return fatal,
+            }
+            self.release().await;
+            sleep(BEAT).await;
+        }
+    }
+
+    /// A session that cannot be destroyed expires.
+    async fn release(&self) {
+        let _late =
+            timeout(RELEASE_TIMEOUT, async { tokio::join!(self.heartbeat.end(), self.lock.end()) }).await;
+    }
+
+    async fn attempt(&self) -> Result<Infallible, Error> {
+        let Clusters { consul, praetor, .. } = self.clusters;
+        // A standby learns of a mistake now, and not when it is needed.
+        setup::verify(self.clusters).await?;
+        let renewed = loop {
+            let began = Instant::now();
+            if self.lock.try_lock().await? {
+                break began;
+            }
+            self.say("Standing by: another bridge has the lock");
+            sleep(BEAT).await;
+        };
+        let (mirror, is_copied) = (Mirror::new([consul, praetor], self.print), Cell::new(false));
+        let work = async {
+            let verified = setup::verify(self.clusters).await?;
+            session::destroy_all(praetor).await?;
+            let mut selection = self.selection.clone();
+            selection.exclude_kinds(&[Kind::Node, Kind::Service]);
+            if !verified.is_primary {
+                // The primary's bridge copies these, and the servers replicate them.
+                selection.exclude_acls();
+                selection.exclude_kinds(&[Kind::Config, Kind::Partition, Kind::Namespace]);
+            }
+            let copying = async {
+                let mut print = |line: &str| (self.print)(line);
+                copy::replicate((consul, praetor), selection, self.clock, &mut print, &is_copied).await?;
+                is_copied.set(true);
+                std::future::pending().await
+            };
+            tokio::select! {
+                never = mirror.run(&verified.pairing) => match never {},
+                failed = copying => failed,
+            }
+        };
+        tokio::select! {
+            biased;
+            failed = self.beat(renewed, &mirror, &is_copied) => failed,
+            failed = work => failed,
+        }
+    }
+
+    /// Keeps the lock, and the heartbeat while all is current. Fails before the lock can have passed to another process, also if only Praetor
+    /// is out of reach, which it may not be for that process.
+    async fn beat(
+        &self,
+        mut renewed: Instant,
+        mirror: &Mirror<'_>,
+        is_copied: &Cell<bool>,
+    ) -> Result<Infallible, Error> {
+        let mut failure = "no answer".to_owned();
+        loop {
+            let (began, end) = (Instant::now(), renewed + session::TTL);
+            let step = async {
+                if !self.lock.renew().await? {
+                    return Ok(false);
+                }
+                setup::require_guard(self.clusters).await?;
+                let copy =
+                    (!is_copied.get()).then(|| "keys, ACLs or config entries are not copied yet".to_owned());
+                match setup::differing_roots(self.clusters).await?.or_else(|| mirror.problem()).or(copy) {
+                    Some(problem) => self.say(&format!("Not current: {problem}")),
+                    None => {
+                        self.heartbeat.keep().await?;
+                        self.say("Current");
+                    }
+                }
+                Ok(true)
+            };
+            match timeout_at(end, step).await {
+                Ok(Ok(true)) => renewed = began,
+                Ok(Ok(false)) => return Err(Error::Request("the session of its lock has ended".to_owned())),
+                Ok(Err(Error::Request(why))) => failure = why,
+                Ok(Err(fatal @ Error::Fatal(_))) => return Err(fatal),
+                Err(_elapsed) => {}
+            }
+            if timeout_at(renewed + session::TTL, sleep(BEAT)).await.is_err() {
+                return Err(Error::Request(failure));
+            }
+        }
+    }
+}
