@@ -29,8 +29,10 @@ pub(super) fn run(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>) -> Re
         row.lost.extend(check_refusal(leg.cluster, &plan.from).err().map(|e| format!("{e:#}")));
     }
     if row.passed() {
-        row.lost
-            .extend(check_minimum(leg).and_then(|()| check_one_write(leg)).err().map(|e| format!("{e:#}")));
+        let checked = check_minimum(leg)
+            .and_then(|()| check_one_write(leg))
+            .and_then(|()| check_newer_fields(leg, plan));
+        row.lost.extend(checked.err().map(|e| format!("{e:#}")));
     }
     Ok(row)
 }
@@ -63,6 +65,37 @@ fn check_one_write(leg: &Leg<'_>) -> Result<()> {
     ensure!(
         first[0] == first[1] && first == again,
         "{} has the indexes {first:?}, then {again:?}",
+        client.name
+    );
+    Ok(())
+}
+
+/// Checks that the servers keep the fields of format 6, that the client agent reads the entries in which they are optional, and that an
+/// older one gets no listener whose TLS it would lack.
+fn check_newer_fields(leg: &Leg<'_>, plan: &Plan) -> Result<()> {
+    let (server, client) = (&leg.cluster.servers[1], &leg.cluster.clients[0]);
+    let (entries, mut paths) = (tagged_entries::newer(), Vec::new());
+    for entry in &entries {
+        stored::store(server.http(), &format!("PUT /v1/config {entry}"))?;
+        let kind = entry["Kind"].as_str().context("no kind")?;
+        paths.push(format!("/v1/config/{kind}/{}", entry["Name"].as_str().unwrap_or(kind)));
+    }
+    let kept = json!(paths.iter().map(|path| get(server, path)).collect::<Result<Vec<_>>>()?);
+    let entries = json!(entries);
+    for (field, pointer) in tagged_entries::NEWER_FIELDS {
+        let written = entries.pointer(pointer);
+        ensure!(written.is_some() && kept.pointer(pointer) == written, "{field} is not kept: {kept}");
+    }
+    let [defaults, mesh, gateway] = [0, 1, 2].map(|at| get(client, &paths[at]));
+    ensure!(
+        defaults?["Protocol"] == "http" && mesh?["Kind"] == "mesh",
+        "{} misreads optional fields",
+        client.name
+    );
+    let listeners = gateway?["Listeners"].as_array().map_or(0, Vec::len);
+    ensure!(
+        listeners == if plan.from.binary == plan.to.binary { 2 } else { 0 },
+        "{} gets {listeners} listeners",
         client.name
     );
     Ok(())
