@@ -34,11 +34,21 @@ pub(super) fn findings(agent: &Agent) -> Vec<Finding> {
         }
     }
     if builds.len() > 1 && config.server {
-        let counts = Vec::from_iter(builds.iter().map(|(build, count)| format!("{count} with {build}")));
+        let counts =
+            Vec::from_iter(builds.iter().map(|(build, count)| format!("{count} with {}", release(build))));
         found.push(Finding::new(Kind::MixedVersions, "", format!("{}.", counts.join(", "))));
     }
     found.extend(of_federation(agent));
     found
+}
+
+/// The release in a `build` tag, which has its three digits without dots.
+fn release(build: &str) -> String {
+    let digits = build.split_once(":praetor").map(|(_, digits)| digits.as_bytes());
+    match digits {
+        Some(&[major, minor, patch]) => [major, b'.', minor, b'.', patch].map(char::from).iter().collect(),
+        _ => build.to_owned(),
+    }
 }
 
 /// The other datacenters that this server reaches.

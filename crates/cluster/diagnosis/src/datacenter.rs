@@ -57,15 +57,21 @@ impl Datacenter {
     pub(crate) fn unknown(&self) -> Vec<Unknown> {
         let all = self.observations();
         let mut unknown = BTreeSet::from_iter(all.iter().flat_map(|one| one.unknown.iter().cloned()));
-        let errors = BTreeSet::from_iter(
+        let down = reachability::down(&all);
+        let mut errors = BTreeSet::from_iter(
             self.answers.iter().filter_map(|one| one.result.as_ref().err().map(String::as_str)),
         );
+        // The error of a server that is down says nothing about the others.
+        for probe in all.iter().flat_map(|one| &one.probes).filter(|probe| down.contains(&probe.server)) {
+            if errors.len() > 1 {
+                errors.remove(probe.error.as_deref().unwrap_or_default());
+            }
+        }
         let reason = if errors.is_empty() {
             "no server is known, or the token may ask none".to_owned()
         } else {
             Vec::from_iter(errors).join("; ")
         };
-        let down = reachability::down(&all);
         let is_missing = |server: &&Str| !down.contains(server) && all.iter().all(|one| one.node != **server);
         let missing = Vec::from_iter(self.servers().into_iter().filter(is_missing).map(Str::as_str));
         if !all.iter().any(|one| one.is_server) {

@@ -126,6 +126,15 @@ fn a_server_that_runs_but_has_not_reported_is_unknown() {
 }
 
 #[test]
+fn the_error_of_a_dead_server_is_not_given_for_another() {
+    let seen = world(&["s1"], |_, server, _| server == "s3").remove(0);
+    let results = [Ok(seen), Err("too old".to_owned()), Err("timed out".to_owned())];
+    let answers = results.map(|result| Answer { result, sent_ms: 0, received_ms: 0 }).into();
+    let unknown = Report::new(&[Datacenter { name: "dc1".into(), answers }], Vec::new(), Vec::new()).unknown;
+    assert_eq!((unknown[0].subject.as_str(), unknown[0].reason.as_str()), ("the state of s2", "too old"));
+}
+
+#[test]
 fn a_clock_is_skewed_only_beyond_the_time_that_its_answer_took() {
     for (received_ms, count) in [(100, 1), (25_000, 0)] {
         let mut answers = Vec::from_iter(healthy().into_iter().map(|seen| Answer {

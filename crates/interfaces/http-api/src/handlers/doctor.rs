@@ -62,8 +62,12 @@ async fn config_problems(ctx: &Ctx<'_>) -> (Vec<Finding>, Option<String>) {
             (problems.iter().map(ToString::to_string).map(finding).collect(), None)
         }
         Ok(Err(error)) => (Vec::new(), Some(error.text)),
-        Err(_elapsed) => {
-            (Vec::new(), Some(format!("the check took more than {} s", CONFIG_TIMEOUT.as_secs())))
-        }
+        Err(_elapsed) => (
+            Vec::new(),
+            Some(format!(
+                "the check needs a leader, and has not ended within {} s",
+                CONFIG_TIMEOUT.as_secs()
+            )),
+        ),
     }
 }
