@@ -27,11 +27,11 @@ jobs:
     env:
       TRIPLE: ${{ matrix.target }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - name: Compare the tag with the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - uses: actions/setup-python@v6
-        with: { python-version: "3.13" }
+      - uses: actions/setup-python@v7
+        with: { python-version-file: .python-version }
       - if: runner.os == 'Linux'
         run: |
           sudo apt-get update
@@ -41,7 +41,7 @@ jobs:
           rustup toolchain install
           rustup target add "$TRIPLE"
           cargo xtask build --target "$TRIPLE"
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: target/${{ matrix.target }}/release/praetor*
@@ -54,10 +54,10 @@ jobs:
         include: *platforms
     runs-on: ${{ matrix.tester }}
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
-        with: { python-version: "3.13" }
-      - uses: actions/download-artifact@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with: { python-version-file: .python-version }
+      - uses: actions/download-artifact@v8
         with: { name: "${{ matrix.target }}", path: built }
       - run: rustup toolchain install && cargo test --locked -p platform
       - run: chmod +x built/* && python tests/platforms/native.py built/praetor
@@ -67,12 +67,12 @@ jobs:
     needs: test
     runs-on: ubuntu-24.04
     # The image takes its tools from Debian, whose sources have both architectures.
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v6
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with: { path: built }
       - run: |
           git config --global --add safe.directory "$PWD"

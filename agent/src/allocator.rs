@@ -1,6 +1,6 @@
 //! The program's allocator: mimalloc, tuned for an agent.
 
-use libmimalloc_sys::{mi_malloc, mi_option_set_default, mi_option_t, mi_zalloc};
+use libmimalloc_sys::{mi_malloc, mi_option_purge_delay, mi_option_set_default, mi_zalloc};
 use mimalloc::MiMalloc;
 use std::{
     alloc::{GlobalAlloc, Layout},
@@ -47,8 +47,6 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// `mi_option_purge_delay`, which the bindings do not name.
-const PURGE_DELAY: mi_option_t = 15;
 /// With the default of 1 s, a flood of large requests keeps more freed memory than the budget for bodies allows them.
 const PURGE_DELAY_MS: c_long = 100;
 
@@ -56,7 +54,7 @@ const PURGE_DELAY_MS: c_long = 100;
 #[expect(unsafe_code, reason = "the option has no safe setter")]
 pub fn purge_sooner() {
     // SAFETY: it writes one integer of mimalloc's table of options, and checks the index itself.
-    unsafe { mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) }
+    unsafe { mi_option_set_default(mi_option_purge_delay, PURGE_DELAY_MS) }
 }
 
 #[cfg(test)]
@@ -84,8 +82,8 @@ mod tests {
 
     #[test]
     #[expect(unsafe_code, reason = "the option has no safe getter")]
-    fn the_index_is_that_of_the_option_whose_default_is_a_second() {
+    fn the_default_delay_is_a_second() {
         // SAFETY: it only reads the table of options.
-        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1000);
+        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(mi_option_purge_delay) }, 1000);
     }
 }

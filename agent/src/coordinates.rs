@@ -87,7 +87,7 @@ pub(crate) fn start(base: &Arc<Base>, gossip: &GossipPools, gathered: Arc<Gather
         let mut first = true;
         loop {
             let every = interval(members.all().len());
-            let random = every.mul_f64(rand::Rng::random_range(&mut jitter, 0.0..1.0));
+            let random = every.mul_f64(rand::RngExt::random_range(&mut jitter, 0.0..1.0));
             // Send the first update early, with jitter.
             let wait = if std::mem::take(&mut first) { random / 2 } else { every + random };
             if !stop.sleep(wait).await {

@@ -4,7 +4,7 @@ use crate::{base::Base, connections::Connections, tls_refusals::TlsRefusals};
 use config::settings::NodeSettings;
 use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
 use poll::Backoff;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rpc::{Follower, Pace, Pool, Reader, ServerList, Service, message::Enrolled};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{

@@ -7,7 +7,7 @@ use grpc_api::{Context, ServerInfo};
 use membership::{Members, formats::WAN_ADDRESS_TAG};
 use peering_driver::Peerings;
 use raft::ServerId;
-use rand::RngCore as _;
+use rand::Rng as _;
 use rpc::Service;
 use runtime::Tasks;
 use std::{net::IpAddr, sync::Arc};

@@ -9,7 +9,7 @@ use dns::DnsConfig;
 use dns_server::{DnsServer, Sockets};
 use grpc::{GrpcListener, Keepalive, Router};
 use http_api::{HttpListener, HttpServer, Loopback, port::AgentPort};
-use rand::RngCore as _;
+use rand::Rng as _;
 use runtime::Shutdown;
 use std::{sync::Arc, time::Duration};
 use xds::Xds;

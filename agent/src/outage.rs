@@ -1,7 +1,7 @@
 //! Schedules rejoin attempts after an agent loses its servers.
 
 use membership::Members;
-use rand::Rng;
+use rand::RngExt;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{
     sync::watch,
@@ -27,7 +27,7 @@ pub(crate) struct Outage {
 
 impl Outage {
     /// Creates the outage detector. `changes` signals membership changes in the gossip pool.
-    pub(crate) fn new(changes: watch::Receiver<u64>, rng: &mut impl Rng) -> Self {
+    pub(crate) fn new(changes: watch::Receiver<u64>, rng: &mut impl RngExt) -> Self {
         Self { changes, grace: GRACE.mul_f64(rng.random_range(1.0..2.0)), next: None }
     }
 

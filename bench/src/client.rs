@@ -11,7 +11,7 @@ use crate::{
     watchers::{Watchers, settle},
 };
 use anyhow::{Context as _, Result, bail, ensure};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::json;
 use std::{
     net::SocketAddr,

@@ -12,7 +12,7 @@ use ::http::{Request, Response};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{
     fs::File,
     net::SocketAddr,

@@ -9,7 +9,7 @@ use crate::{
     turns,
 };
 use anyhow::{Result, anyhow, ensure};
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 use rmp::encode;
 use std::{io, path::Path, sync::LazyLock, time::Duration};
 

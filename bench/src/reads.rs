@@ -9,7 +9,7 @@ use crate::{
     scenario::{leader, measure},
 };
 use anyhow::Result;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 const KEYS: u64 = 10_000;

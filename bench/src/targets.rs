@@ -15,7 +15,7 @@ use crate::{
     turns, wake,
 };
 use anyhow::{Result, ensure};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::json;
 use std::{
     path::Path,

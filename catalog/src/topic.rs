@@ -1,7 +1,7 @@
 //! Topics: the parts of the state that writes touch and blocking queries subscribe to.
 
 use crate::scope::Scope;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use types::{
     Str, Tenancy,
     acl::AclQuery,
@@ -155,26 +155,26 @@ impl AclTopic {
         Self::Token(types::names::fold(accessor))
     }
     /// The topics that an ACL query depends on.
-    pub(crate) fn of(query: &AclQuery) -> SmallVec<[Self; 3]> {
+    pub(crate) fn of(query: &AclQuery) -> SmallVec<Self, 3> {
         match query {
             // Results include the names of linked policies and roles.
             AclQuery::Token { accessor } => {
-                smallvec![Self::token(accessor), Self::Policies, Self::Roles]
+                SmallVec::from([Self::token(accessor), Self::Policies, Self::Roles])
             }
             AclQuery::Tokens { .. }
             | AclQuery::TokensIn { .. }
             | AclQuery::Replica { .. }
             | AclQuery::ReplicaSummary { .. }
-            | AclQuery::ReplicaRows { .. } => {
-                smallvec![Self::Tokens, Self::Policies, Self::Roles]
-            }
+            | AclQuery::ReplicaRows { .. } => SmallVec::from([Self::Tokens, Self::Policies, Self::Roles]),
             // These depend on the caller, whose topics `rpc` adds.
-            AclQuery::Own | AclQuery::Resolve => smallvec![],
-            AclQuery::Policy { .. } | AclQuery::Policies { .. } => smallvec![Self::Policies],
-            AclQuery::Role { .. } | AclQuery::Roles { .. } => smallvec![Self::Roles, Self::Policies],
-            AclQuery::AuthMethod { .. } | AclQuery::AuthMethods { .. } => smallvec![Self::AuthMethods],
-            AclQuery::BindingRule { .. } | AclQuery::BindingRules { .. } => smallvec![Self::BindingRules],
-            AclQuery::Expired { .. } => smallvec![Self::Tokens],
+            AclQuery::Own | AclQuery::Resolve => SmallVec::new(),
+            AclQuery::Policy { .. } | AclQuery::Policies { .. } => SmallVec::from([Self::Policies]),
+            AclQuery::Role { .. } | AclQuery::Roles { .. } => SmallVec::from([Self::Roles, Self::Policies]),
+            AclQuery::AuthMethod { .. } | AclQuery::AuthMethods { .. } => SmallVec::from([Self::AuthMethods]),
+            AclQuery::BindingRule { .. } | AclQuery::BindingRules { .. } => {
+                SmallVec::from([Self::BindingRules])
+            }
+            AclQuery::Expired { .. } => SmallVec::from([Self::Tokens]),
         }
     }
     /// Position of this topic among the indexes of [`crate::snapshot::AclState`].

@@ -8,7 +8,7 @@ use crate::{
     sync::StreamMessage,
 };
 use proptest::prelude::*;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use types::Str;

@@ -102,7 +102,8 @@ impl Key {
 /// Offset of the first byte that is wrong, as the reference implementation counts it.
 fn bad_offset(text: &str, e: &base64::DecodeError) -> usize {
     match e {
-        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => *at,
+        base64::DecodeError::InvalidByte(at, _)
+        | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => *at,
         // A text that ends inside a group of four is wrong at the start of that group.
         base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => {
             text.trim_end_matches('=').len() / 4 * 4

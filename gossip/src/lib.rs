@@ -27,7 +27,6 @@ mod pool_id;
 mod queue;
 mod replay;
 mod ring;
-mod rng;
 mod roster;
 mod seal;
 mod sink;

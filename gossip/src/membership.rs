@@ -37,7 +37,6 @@ use crate::{
     meta::{MemberError, Meta},
     packet::{Item, Packet},
     queue::Queue,
-    rng::FocaRng,
     roster::{Notification, Roster},
     seal::{OVERHEAD, Seal},
     sink::Sink,
@@ -47,7 +46,7 @@ use crate::{
 };
 use foca::{Foca, Message, NoCustomBroadcast};
 use probe::{Probe, Relay, Schedule};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -140,7 +139,7 @@ pub enum Output {
     Left,
 }
 
-type Engine = Foca<NodeId, WireCodec, FocaRng, NoCustomBroadcast>;
+type Engine = Foca<NodeId, WireCodec, ChaCha8Rng, NoCustomBroadcast>;
 
 /// A pending fetch of a member's record (its name and tags).
 #[derive(Clone, Copy, Debug)]
@@ -233,7 +232,7 @@ impl Core {
         if label.len() > 255 {
             label = Str::new(format!("{:016x}", crate::seal::fnv64(&[label.as_bytes()])));
         }
-        let foca = Foca::new(id, foca_config(&config.timing), FocaRng(foca_rng), WireCodec);
+        let foca = Foca::new(id, foca_config(&config.timing), foca_rng, WireCodec);
         let mut core = Self {
             foca,
             sink: Sink::default(),

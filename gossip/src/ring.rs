@@ -4,7 +4,7 @@ use crate::{
     identity::AddrKey,
     table::{Keyed, Table},
 };
-use rand::Rng;
+use rand::RngExt;
 
 /// The live members, including this one, in address order. It is a view of the marked entries of the member table.
 pub(crate) struct Ring<'a, V: Keyed>(pub(crate) &'a Table<V>);
@@ -21,7 +21,7 @@ impl<'a, V: Keyed<Key = AddrKey>> Ring<'a, V> {
     }
 
     /// Up to `count` different members in random order.
-    pub(crate) fn sample<R: Rng>(
+    pub(crate) fn sample<R: RngExt>(
         &self,
         rng: &mut R,
         count: usize,

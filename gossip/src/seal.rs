@@ -8,10 +8,10 @@
 //! Without a keyring, a checksum over the label and content detects corruption and foreign packets, but does not stop attackers.
 
 use crate::{Key, Keyring, counters::Counters, replay::ReplayFilter};
-use chacha20poly1305::{XNonce, aead::AeadInPlace as _};
+use chacha20poly1305::{XNonce, aead::AeadInOut as _};
 use faults::Fault;
 use fnv::FnvHasher;
-use rand::RngCore as _;
+use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use std::hash::Hasher as _;
 use types::Str;
@@ -185,7 +185,7 @@ impl Seal {
             let tag = ring
                 .primary()
                 .cipher()
-                .encrypt_in_place_detached(XNonce::from_slice(&nonce), &aad, &mut out[at..])
+                .encrypt_inout_detached(&XNonce::from(nonce), &aad, (&mut out[at..]).into())
                 .unwrap_or_default();
             out.extend(tag);
         } else {
@@ -223,7 +223,7 @@ impl Seal {
                     body.clear();
                     body.extend_from_slice(content);
                     key.cipher()
-                        .decrypt_in_place_detached(XNonce::from_slice(nonce), &aad, &mut body, tag.into())
+                        .decrypt_inout_detached(nonce.into(), &aad, body.as_mut_slice().into(), tag.into())
                         .is_ok()
                 });
                 if !opened {

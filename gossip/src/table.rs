@@ -187,7 +187,7 @@ impl<V: Keyed> Table<V> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use std::collections::{BTreeMap, BTreeSet};
 
     impl Keyed for (u32, u32) {

@@ -3,7 +3,7 @@
 //! prediction error.
 
 use crate::NodeId;
-use rand::Rng;
+use rand::RngExt;
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -77,7 +77,7 @@ impl Vivaldi {
         id: NodeId,
         other: &Coordinate,
         round_trip: Duration,
-        rng: &mut impl Rng,
+        rng: &mut impl RngExt,
     ) {
         if !other.is_valid() || round_trip > ROUND_TRIP_MAX {
             return;
@@ -110,7 +110,7 @@ impl Vivaldi {
         }
     }
 
-    fn pull(&mut self, other: &Coordinate, round_trip: f64, rng: &mut impl Rng) {
+    fn pull(&mut self, other: &Coordinate, round_trip: f64, rng: &mut impl RngExt) {
         let round_trip = round_trip.max(ZERO);
         let distance = self.own.distance(other);
         let relative_error = (distance - round_trip).abs() / round_trip;
@@ -127,7 +127,7 @@ impl Vivaldi {
 }
 
 /// Returns `at`, moved away from `from` by `force` seconds.
-fn apply_force(at: &Coordinate, force: f64, from: &Coordinate, rng: &mut impl Rng) -> Coordinate {
+fn apply_force(at: &Coordinate, force: f64, from: &Coordinate, rng: &mut impl RngExt) -> Coordinate {
     let mut out = *at;
     let (direction, length) = direction(&at.vec, &from.vec, rng);
     for (component, step) in out.vec.iter_mut().zip(direction) {
@@ -140,7 +140,11 @@ fn apply_force(at: &Coordinate, force: f64, from: &Coordinate, rng: &mut impl Rn
 }
 
 /// The unit vector from `b` to `a`, and their distance. Coincident points get a random direction.
-fn direction(a: &[f64; DIMENSIONS], b: &[f64; DIMENSIONS], rng: &mut impl Rng) -> ([f64; DIMENSIONS], f64) {
+fn direction(
+    a: &[f64; DIMENSIONS],
+    b: &[f64; DIMENSIONS],
+    rng: &mut impl RngExt,
+) -> ([f64; DIMENSIONS], f64) {
     let mut between = std::array::from_fn(|i| a[i] - b[i]);
     let length = norm(&between);
     if length > ZERO {

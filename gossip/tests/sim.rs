@@ -236,8 +236,8 @@ fn a_split_is_seen_and_heals() {
     let nodes = 60;
     let mut sim = Sim::new(3, Timing::lan(), None);
     form(&mut sim, nodes, MINUTE).expect("all see all");
-    for i in 0..nodes {
-        sim.side[i] = u8::from(i >= 20);
+    for (i, side) in sim.side.iter_mut().enumerate().take(nodes) {
+        *side = u8::from(i >= 20);
     }
     sim.run_until(MINUTE * 3, |s| {
         (0..20).all(|i| s.cores[i].count(MemberStatus::Alive) == 20)
@@ -278,8 +278,8 @@ fn small_pools_of_encrypted_members_leave_rejoin_and_move() {
     let moved = sim.start_as(&Sim::name(4), Sim::addr(77), 3);
     sim.join(moved, 1);
     sim.run_until(MINUTE, |s| s.all_see(5)).expect("under the new address");
-    for i in 0..4 {
-        let member = sim.cores[i].members().into_iter().find(|m| m.name == Sim::name(4)).unwrap();
+    for core in &sim.cores[..4] {
+        let member = core.members().into_iter().find(|m| m.name == Sim::name(4)).unwrap();
         assert_eq!(member.addr, Sim::addr(77));
     }
     // The member fails, and is force-left and pruned.

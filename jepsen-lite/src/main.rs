@@ -9,6 +9,7 @@ use jepsen_lite::{
     catches,
     cluster::Setup,
     exit::{self, Conclusion, Goal},
+    history,
     nemesis::{Mix, Nemesis},
     overload, peering, report,
     run::Plan,
@@ -18,7 +19,8 @@ use jepsen_lite::{
     workload::{self, Workload},
 };
 use std::{
-    io::Write as _,
+    fs::File,
+    io::{BufReader, Write as _},
     path::{Path, PathBuf},
     process::{Command, ExitCode},
     sync::atomic::{AtomicBool, Ordering},
@@ -146,6 +148,17 @@ enum Action {
     /// Exits with 0 if they are for every seed, with 1 on a violation or another failure, and with 2 if it could not run. It needs network
     /// namespaces.
     Overload(OverloadFlags),
+    /// Checks a history that `--keep` or other clients have recorded.
+    ///
+    /// Exits with 0 if every guarantee holds, with 1 on a violation or an undecided key, and with 2 if the file has no completed call or
+    /// cannot be read.
+    Check {
+        /// The workload whose guarantees apply.
+        #[arg(long)]
+        workload: String,
+        /// A file with one call on each line.
+        history: PathBuf,
+    },
     /// Stores every kind of data with a binary, and saves its data directories, a snapshot and its responses to test later releases.
     Record {
         /// The binary to record.
@@ -260,6 +273,7 @@ fn main() -> ExitCode {
         }
         Some(Action::Soak(flags)) => soak(flags),
         Some(Action::Overload(flags)) => floods(flags),
+        Some(Action::Check { workload, history }) => judge(workload, history),
         Some(Action::Record { from, into }) => harness::stored::record(from, into).map(|()| 0),
         Some(Action::Upgrade { from, to, orders, keep, verbose }) => {
             upgrades(from, to.as_deref(), usize::from(*orders), *keep, *verbose)
@@ -445,6 +459,25 @@ fn peered(binary: Option<PathBuf>, time: Duration, seed: Option<u64>, keep: bool
         }
     };
     Ok(exit::code(Goal::Guarantees, &[conclusion]))
+}
+
+fn judge(name: &str, path: &Path) -> Result<u8> {
+    let [workload] = workload::of(name)?[..] else { bail!("a history belongs to one workload") };
+    let calls = File::open(path)
+        .and_then(|file| history::read(BufReader::new(file)))
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    let completed = calls.iter().filter(|call| call.outcome == history::Outcome::Ok).count();
+    ensure!(completed > 0, "{} has no completed call", path.display());
+    let checked = workload.check(&calls);
+    for violation in report::broken(&checked.broken) {
+        print!("{violation}");
+    }
+    let (broken, undecided) = (checked.broken.len(), checked.undecided.len());
+    println!(
+        "{name}: {} calls, {completed} completed, {broken} violations, {undecided} undecided keys",
+        calls.len()
+    );
+    Ok(u8::from(broken + undecided > 0))
 }
 
 fn soak(flags: &SoakFlags) -> Result<u8> {

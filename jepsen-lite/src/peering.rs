@@ -6,7 +6,7 @@ use crate::{
     net::Net,
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,

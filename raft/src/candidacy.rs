@@ -7,7 +7,7 @@
 use crate::machine::Raft;
 use faults::Fault;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{sync::OnceLock, time::Duration};
 use tokio::{
     sync::Notify,

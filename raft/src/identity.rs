@@ -4,7 +4,7 @@
 //! sender's identity. It is stored beside the log and not in it, so that earlier releases still open the data.
 
 use crate::{ServerId, StartError, storage::Files};
-use rand::RngCore;
+use rand::Rng;
 use serde::{Deserialize, Serialize};
 use std::{fmt, io, path::Path};
 use types::member::ClusterId;
@@ -22,7 +22,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn random(rng: &mut impl RngCore) -> Self {
+    pub(crate) fn random(rng: &mut impl Rng) -> Self {
         let mut id = [0; 16];
         rng.fill_bytes(&mut id);
         Self { cluster: ClusterId(id), lineage: 0 }

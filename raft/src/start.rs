@@ -21,7 +21,7 @@ use crate::{
     write_gate::WriteGate,
 };
 use openraft::{Config, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
-use rand::RngCore;
+use rand::Rng;
 use runtime::{RngSeed, Shutdown, Tasks, WallClock};
 use std::{
     sync::{Arc, atomic::AtomicBool},

@@ -53,7 +53,7 @@ const PURE: &[(&str, &[&str])] = &[
 const SHELLS: &[(&str, &[&str])] = &[
     ("platform", &[]),
     ("runtime", &[]),
-    ("disk", &["runtime"]),
+    ("disk", &[]),
     ("http-heads", &[]),
     ("http2-server", &["http-heads"]),
     ("http-endpoint", &[]),

@@ -10,7 +10,7 @@ use crate::{
 use arc_swap::ArcSwapOption;
 use config::{Built, RuntimeConfig, flags::AgentFlags, settings::AutoConfigSettings};
 use gossip_driver::Keyring;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rpc::{Pool, message::AutoConfigRequest};
 use runtime::{Shutdown, Tasks};
 use std::{

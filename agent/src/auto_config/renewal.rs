@@ -7,7 +7,7 @@ use crate::{
     outage::{Outage, has_lost_servers},
     tls_refusals::TlsRefusals,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use rpc::{Follower, Pool};
 use std::sync::Arc;
 use types::{

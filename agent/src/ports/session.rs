@@ -7,7 +7,7 @@ use types::{SecretToken, Str, Tenancy, record::Session};
 
 impl IdPort for Agent {
     fn fresh_id(&self) -> Str {
-        let bytes = rand::Rng::random(&mut *self.ids.lock());
+        let bytes = rand::RngExt::random(&mut *self.ids.lock());
         Str::from(uuid::Builder::from_random_bytes(bytes).into_uuid().to_string())
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{healing::heal, host::PRIMARY, load::set, world::World};
 use futures_util::future::join_all;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rpc::{Reader as _, Writer as _};
 use runtime::{RngSeed, Shutdown};
 use std::{sync::Arc, time::Duration};
@@ -60,7 +60,7 @@ async fn keep_writing(world: &World, hosts: &[usize], seed: RngSeed, end: &Shutd
 }
 
 /// Stops servers and transfers leadership while every agent takes writes.
-pub async fn across_stops(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn across_stops(world: &Arc<World>, rng: &mut impl RngExt) {
     for event in [Event::Terminate, Event::Transfer, Event::Terminate, Event::Leave] {
         let any = *world.servers(PRIMARY).choose(rng).expect("servers");
         let at = if rng.random() { leader(world) } else { any };
@@ -96,7 +96,7 @@ pub async fn across_stops(world: &Arc<World>, rng: &mut impl Rng) {
 }
 
 /// Drops one direction between the leader and each follower in turn, and then only the follower's own connections. Every agent must go on serving writes and linearizable reads.
-pub async fn across_one_way_cuts(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn across_one_way_cuts(world: &Arc<World>, rng: &mut impl RngExt) {
     let followers = world.servers(PRIMARY);
     for (&follower, hears_leader) in
         followers.iter().flat_map(|follower| [(follower, false), (follower, true)])

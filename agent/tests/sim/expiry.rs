@@ -9,7 +9,7 @@ use crate::{
     world::{HOUR_MS, World},
 };
 use catalog::{Store, run_query};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rpc::Writer as _;
 use runtime::WallClock as _;
 use std::{sync::Arc, time::Duration};
@@ -66,7 +66,7 @@ impl Item {
     }
 }
 
-pub async fn on_time(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn on_time(world: &Arc<World>, rng: &mut impl RngExt) {
     let mut items = Vec::new();
     for &datacenter in world.datacenters() {
         // While a key has a TTL, the log clock is never reset to wall time.
@@ -130,7 +130,7 @@ async fn create(world: &World, ttl: Duration, items: &mut Vec<Expiring>) {
     }
 }
 
-async fn cause(world: &Arc<World>, event: Event, rng: &mut impl Rng) {
+async fn cause(world: &Arc<World>, event: Event, rng: &mut impl RngExt) {
     let datacenter = *world.datacenters().choose(rng).expect("a datacenter");
     let (servers, duration) = (world.servers(datacenter), Duration::from_secs(rng.random_range(10..90)));
     world.note(&format!("{event:?} in {datacenter}"));

@@ -14,7 +14,7 @@ use crate::{
 use catalog::{Store, run_query};
 use parking_lot::Mutex;
 use raft::{RaftHandle, Server};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rpc::{Follower, Pace, Reader as _};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -74,7 +74,7 @@ async fn leader(world: &World) -> RaftHandle {
     ready().unwrap_or_else(|| panic!("{:?}", world.journal.failures()))
 }
 
-async fn change_keys(world: &World, rng: &mut impl Rng) {
+async fn change_keys(world: &World, rng: &mut impl RngExt) {
     for _ in 0..rng.random_range(3..8) {
         let key = format!("{SHARED}{}", rng.random_range(0..12));
         let command = if rng.random_bool(0.75) {
@@ -167,7 +167,7 @@ async fn hold_and_accept(world: &World, before: &Keys) {
 }
 
 /// Stops the primary's servers, and empties the disks of all but `kept`.
-fn lose_servers(world: &World, kept: Option<usize>, rng: &mut impl Rng) {
+fn lose_servers(world: &World, kept: Option<usize>, rng: &mut impl RngExt) {
     for at in world.servers(PRIMARY) {
         world.crash(at, HostState::Silent, rng);
         if Some(at) != kept {
@@ -183,7 +183,7 @@ async fn replace_history(
     event: Event,
     backup: Store,
     (lagging, member): (usize, Server),
-    rng: &mut impl Rng,
+    rng: &mut impl RngExt,
 ) {
     let old_index = leader(world).await.state().index();
     match event {
@@ -211,7 +211,7 @@ async fn replace_history(
 }
 
 /// Causes a few events that replace the history, and compares every follower with the primary after each.
-pub async fn across_histories(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn across_histories(world: &Arc<World>, rng: &mut impl RngExt) {
     let client = world.find(|host| !host.is_server)[0];
     let (watched, secondary) = (Mutex::default(), world.leader(SECONDARY).expect("it is healed"));
     let mut copy = Mirror { query: ChangesQuery::new(listing()), rows: QueryResult::KvList(Vec::new()) };

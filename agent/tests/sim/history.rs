@@ -15,7 +15,7 @@ use crate::{
 };
 use catalog::run_query;
 use futures_util::future::join_all;
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::SliceRandom};
 use runtime::{RngSeed, Shutdown, Tasks};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -95,7 +95,10 @@ pub async fn of_expiry(seed: u64) -> History {
 }
 
 /// Starts a healthy datacenter for a script of `availability.rs`.
-async fn available(seed: u64, rng: &mut impl Rng) -> (Arc<World>, Option<tracing::subscriber::DefaultGuard>) {
+async fn available(
+    seed: u64,
+    rng: &mut impl RngExt,
+) -> (Arc<World>, Option<tracing::subscriber::DefaultGuard>) {
     let shape = Shape {
         servers: if rng.random_bool(0.2) { 5 } else { 3 },
         multiplier: if rng.random() { 1 } else { 5 },

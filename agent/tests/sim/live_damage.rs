@@ -9,7 +9,7 @@ use crate::{
 };
 use raft::storage::{Files, MemFiles};
 use rand::{
-    Rng,
+    RngExt,
     seq::{IndexedRandom, IteratorRandom},
 };
 use rand_chacha::ChaCha8Rng;

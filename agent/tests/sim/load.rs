@@ -17,7 +17,7 @@ use crate::{
     world::World,
 };
 use praetor::Agent;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use rpc::{Authority as _, Reader as _, Writer as _};
 use runtime::Shutdown;

@@ -13,7 +13,7 @@ use raft::{
     Server,
     storage::{Conditions, Files, MemFiles},
 };
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use std::{
     sync::{

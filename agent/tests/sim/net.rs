@@ -2,7 +2,7 @@
 //! or with a connection reset.
 
 use parking_lot::Mutex;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use runtime::{BoxFuture, Datagram, Listener, Stream};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,7 +50,7 @@ struct Host {
 }
 
 struct State {
-    rng: Box<dyn RngCore + Send>,
+    rng: Box<dyn Rng + Send>,
     hosts: BTreeMap<IpAddr, Host>,
     /// Cut links, with one entry for each fault that cuts the link.
     cut: Vec<(IpAddr, IpAddr)>,
@@ -87,7 +87,7 @@ pub struct Net {
 }
 
 impl Net {
-    pub fn new(rng: impl RngCore + Send + 'static) -> Arc<Self> {
+    pub fn new(rng: impl Rng + Send + 'static) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
                 rng: Box::new(rng),

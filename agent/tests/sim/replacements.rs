@@ -10,7 +10,7 @@ use crate::{
 };
 use raft::{RaftHandle, ServerId, storage::MemFiles};
 use rand::{
-    Rng,
+    RngExt,
     seq::{IndexedRandom, SliceRandom},
 };
 use rpc::{Writer as _, report::AutopilotReport};
@@ -47,7 +47,7 @@ struct Machine {
     files: MemFiles,
 }
 
-pub async fn in_every_way(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn in_every_way(world: &Arc<World>, rng: &mut impl RngExt) {
     let config = configure(world, rng).await;
     let mut ways: Vec<_> =
         (0..8).map(|n| Way { new_name: n & 1 != 0, new_address: n & 2 != 0, new_id: n & 4 != 0 }).collect();
@@ -85,7 +85,7 @@ pub async fn in_every_way(world: &Arc<World>, rng: &mut impl Rng) {
     keeps_voters_beside(world, namesake).await;
 }
 
-async fn configure(world: &World, rng: &mut impl Rng) -> AutopilotConfig {
+async fn configure(world: &World, rng: &mut impl RngExt) -> AutopilotConfig {
     let stabilization = Duration::from_secs(*[10, 10, 0].choose(rng).expect("times"));
     let config = AutopilotConfig {
         cleanup_dead_servers: rng.random_bool(0.7),
@@ -114,7 +114,7 @@ fn machine(world: &World, at: usize) -> Machine {
 }
 
 /// Replaces the server `at`, and returns the predecessor as soon as the replacement votes.
-async fn replace(world: &Arc<World>, at: usize, way: Way, rng: &mut impl Rng) -> Machine {
+async fn replace(world: &Arc<World>, at: usize, way: Way, rng: &mut impl RngExt) -> Machine {
     world.note(&format!("replace {}: {way:?}", world.name(at)));
     let commit = world.rafts(PRIMARY).iter().map(|raft| raft.status_now().commit).max().unwrap_or(0);
     world.crash(at, if rng.random() { HostState::Silent } else { HostState::Gone }, rng);
@@ -201,7 +201,7 @@ fn tolerance(world: &World, commit: u64) -> u64 {
 }
 
 /// A new server with the name of a running one.
-fn impostor(world: &World, rng: &mut impl Rng) -> Machine {
+fn impostor(world: &World, rng: &mut impl RngExt) -> Machine {
     let (original, id) =
         (machine(world, *world.servers(PRIMARY).choose(rng).expect("servers")), ServerId(0xffff));
     let settings = original.settings.replace(&original.id.to_string(), &id.to_string());

@@ -1,6 +1,6 @@
 //! The parameters that a seed selects before a run: datacenters, settings and enabled fault kinds.
 
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use runtime::RngSeed;
 
 /// Declares the `Kind` enum of faults, and the list of its variants from which each run picks.
@@ -70,7 +70,7 @@ impl Shape {
         let mut pick = |from: &[usize]| *from.choose(&mut rng).expect("not empty");
         let (servers, secondary_servers) = (pick(&[1, 3, 3, 3, 3, 5]), pick(&[0, 0, 0, 0, 1, 3]));
         let (nemeses, kinds) = (pick(&[1, 2, 2, 3]), pick(&[2, 4, 6, 10]));
-        let kinds: Vec<_> = KINDS.choose_multiple(&mut rng, kinds).copied().collect();
+        let kinds: Vec<_> = KINDS.sample(&mut rng, kinds).copied().collect();
         Self {
             servers,
             secondary_servers,

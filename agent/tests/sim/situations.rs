@@ -11,7 +11,7 @@ use crate::{
 use futures_util::future::join_all;
 use praetor::Agent;
 use raft::storage::MemFiles;
-use rand::Rng;
+use rand::RngExt;
 use rpc::{Reader as _, Writer as _};
 use runtime::Shutdown;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -72,7 +72,7 @@ async fn read(
 }
 
 /// Checks that blocking queries on client agents see the next write after a server hangs without closing its connections.
-pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn silent_server(world: &Arc<World>, rng: &mut impl RngExt) {
     let (up, at) = (agents(world), rng.random_range(0..SERVERS));
     let survivor = &up[(at + 1) % SERVERS];
     let Some((index, ..)) =
@@ -106,7 +106,7 @@ pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
 }
 
 /// Crashes all servers, then restarts one with an empty disk before the others. A stale read must return the earlier data or an error.
-pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn empty_restart(world: &Arc<World>, rng: &mut impl RngExt) {
     if write(world, &agents(world)[0], "kept").await.is_none() {
         return;
     }
@@ -139,7 +139,7 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
 }
 
 /// Each server restarts at a new address, as the pods of a StatefulSet do. Afterwards every server answers reads and writes.
-pub async fn new_addresses(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn new_addresses(world: &Arc<World>, rng: &mut impl RngExt) {
     let first = rng.random_range(0..SERVERS);
     for at in (0..SERVERS).map(|n| (first + n) % SERVERS) {
         world.crash(at, HostState::Silent, rng);
@@ -162,7 +162,7 @@ pub async fn new_addresses(world: &Arc<World>, rng: &mut impl Rng) {
 
 /// A second cluster has the same datacenter name and gossip key. Operators join the clusters, and an agent of the second cluster takes over
 /// a client's address.
-pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn neighbor(world: &Arc<World>, rng: &mut impl RngExt) {
     let other = async |at: usize, settings: String| {
         let settings = format!(
             "node_name = \"other-{at}\"\nnode_id = \"11111111-0000-0000-0000-{at:012x}\"\n{settings}"
@@ -218,7 +218,7 @@ pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
 }
 
 /// A client agent fails silently. The catalog must mark that node, and no other, as failed.
-pub async fn silent_client(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn silent_client(world: &Arc<World>, rng: &mut impl RngExt) {
     let at = rng.random_range(SERVERS..HOSTS);
     world.crash(at, HostState::Silent, rng);
     let seen = timeout(Duration::from_secs(60), async {

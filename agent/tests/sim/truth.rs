@@ -16,7 +16,7 @@ use crate::{
 };
 use catalog::{Store, run_query};
 use checks::{FileDefinitions, Source};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use types::{
@@ -166,7 +166,7 @@ async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Sto
 }
 
 /// Causes the incident and the failure that `seed` selects, and checks both invariants until the incident ends.
-pub async fn during_incident(world: &Arc<World>, seed: u64, rng: &mut impl Rng) {
+pub async fn during_incident(world: &Arc<World>, seed: u64, rng: &mut impl RngExt) {
     // Twelve consecutive seeds pair each incident with a death, and with one other failure.
     let (round, position) = ((seed / 6) as usize, (seed % 6) as usize);
     let incident = INCIDENTS[position];
@@ -262,7 +262,7 @@ async fn report_until(
 }
 
 /// A host dies while the only server's disk hangs. Then an operator removes another host during a partition, from which it returns.
-pub async fn after_missed_writes(world: &Arc<World>, rng: &mut impl Rng) {
+pub async fn after_missed_writes(world: &Arc<World>, rng: &mut impl RngExt) {
     heal(world).await;
     let (clients, server) = (world.find(|host| !host.is_server), leader(world));
     let (victim, other) = (clients[0], clients[1]);

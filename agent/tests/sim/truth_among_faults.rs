@@ -17,7 +17,7 @@ use crate::{
 use catalog::Store;
 use futures_util::future::join_all;
 use praetor::Agent;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use rpc::Writer as _;
 use runtime::RngSeed;

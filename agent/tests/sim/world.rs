@@ -9,7 +9,7 @@ use crate::{
 use parking_lot::Mutex;
 use praetor::{Agent, RaftStorage, World as Outside};
 use raft::{RaftHandle, storage::MemFiles};
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use runtime::{RngSeed, Shutdown, Tasks};
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use telemetry::{Level, LogConfig, Logs};
@@ -304,7 +304,7 @@ impl World {
     }
 
     /// Crashes a host. Unsynced writes are lost or torn.
-    pub fn crash(&self, at: usize, how: HostState, rng: &mut impl RngCore) {
+    pub fn crash(&self, at: usize, how: HostState, rng: &mut impl Rng) {
         let Some(agent) = self.unplug(at, how) else { return };
         self.note(&format!(
             "crash {}{}",

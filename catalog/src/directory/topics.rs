@@ -11,7 +11,7 @@ use crate::{
     topic::{AclTopic, CheckState, TableTopic, Topic},
 };
 use service_config::api_gateway::STATUS_INPUTS;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use types::{
     Tenancy,
     entry::{EntryKey, EntryKind},
@@ -75,14 +75,14 @@ pub(crate) fn ingress_gateways() -> [Topic; 3] {
     clippy::wildcard_enum_match_arm,
     reason = "the other topics of a listing do not depend on its namespace"
 )]
-fn in_any_namespace(topic: Topic) -> SmallVec<[Topic; 2]> {
+fn in_any_namespace(topic: Topic) -> SmallVec<Topic, 2> {
     match topic {
-        Topic::ServiceNames(_) | Topic::ServiceRows(_) => smallvec![Topic::Addresses],
-        Topic::Service(..) => smallvec![Topic::Addresses, TableTopic::Checks.into()],
-        Topic::Checks(_) | Topic::CheckState(..) => smallvec![TableTopic::Checks.into()],
-        Topic::ConfigKind(_, kind) => smallvec![Topic::EveryConfigKind(kind)],
-        Topic::ConfigEntries(_) => smallvec![TableTopic::ConfigEntries.into()],
-        other => smallvec![other],
+        Topic::ServiceNames(_) | Topic::ServiceRows(_) => SmallVec::from([Topic::Addresses]),
+        Topic::Service(..) => SmallVec::from([Topic::Addresses, TableTopic::Checks.into()]),
+        Topic::Checks(_) | Topic::CheckState(..) => SmallVec::from([TableTopic::Checks.into()]),
+        Topic::ConfigKind(_, kind) => SmallVec::from([Topic::EveryConfigKind(kind)]),
+        Topic::ConfigEntries(_) => SmallVec::from([TableTopic::ConfigEntries.into()]),
+        other => SmallVec::from([other]),
     }
 }
 
@@ -90,7 +90,7 @@ fn in_any_namespace(topic: Topic) -> SmallVec<[Topic; 2]> {
 ///
 /// For proxy queries these are narrower than [`topics_of`], so that a write wakes only the affected proxies.
 #[expect(clippy::wildcard_enum_match_arm, reason = "`topics_of` is exhaustive and always sufficient")]
-pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
+pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<Topic, 2> {
     match query {
         Query::Chain { tenancy, service } => {
             let keys = store.entries.chain_keys(tenancy, service);
@@ -111,37 +111,39 @@ pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[To
 
 /// Returns the topics that a blocking `query` must watch. Whenever its result changes, the highest [`Store::topic_index`] among them
 /// advances. `narrowed` is true if rows are filtered by node metadata or a filter expression.
-pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
+pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<Topic, 2> {
     match query {
-        Query::Nodes { tenancy, peer } => smallvec![Topic::Nodes(Scope::new(tenancy, peer).of_nodes())],
+        Query::Nodes { tenancy, peer } => {
+            SmallVec::from([Topic::Nodes(Scope::new(tenancy, peer).of_nodes())])
+        }
         // A filtered listing watches all service rows, because the filter can match any field of an instance or its node.
         Query::Services { tenancy, peer } if narrowed => {
-            smallvec![Topic::ServiceRows(Scope::new(tenancy, peer))]
+            SmallVec::from([Topic::ServiceRows(Scope::new(tenancy, peer))])
         }
-        Query::Services { tenancy, peer } => smallvec![Topic::ServiceNames(Scope::new(tenancy, peer))],
+        Query::Services { tenancy, peer } => SmallVec::from([Topic::ServiceNames(Scope::new(tenancy, peer))]),
         Query::ServiceNames { tenancy } => {
-            smallvec![Topic::ServiceNames(Scope::local(tenancy)), groups_of(tenancy)]
+            SmallVec::from([Topic::ServiceNames(Scope::local(tenancy)), groups_of(tenancy)])
         }
         Query::ServiceNodes { tenancy, peer, service, lookup, .. }
         | Query::ServiceHealth { tenancy, peer, service, lookup, .. } => {
             let scope = Scope::new(tenancy, peer);
             match lookup {
-                ServiceLookup::Plain => smallvec![Topic::Service(scope, service.folded())],
+                ServiceLookup::Plain => SmallVec::from([Topic::Service(scope, service.folded())]),
                 // A Connect lookup also returns terminating gateways, so watch their config entries too.
-                ServiceLookup::Connect => smallvec![
+                ServiceLookup::Connect => SmallVec::from([
                     Topic::Connect(scope, service.folded()),
-                    Topic::EveryConfigKind(EntryKind::TerminatingGateway)
-                ],
+                    Topic::EveryConfigKind(EntryKind::TerminatingGateway),
+                ]),
                 ServiceLookup::Ingress => SmallVec::from_vec(ingress_gateways().to_vec()),
             }
         }
         Query::ServiceChecks { tenancy, peer, service } => {
-            smallvec![Topic::Service(Scope::new(tenancy, peer), service.folded())]
+            SmallVec::from([Topic::Service(Scope::new(tenancy, peer), service.folded())])
         }
         Query::NodeServices { tenancy, peer, node } => {
             let scope = Scope::new(tenancy, peer);
             let nodes = scope.of_nodes();
-            let mut topics = smallvec![Topic::NodeServices(nodes.clone(), node.folded())];
+            let mut topics = SmallVec::from([Topic::NodeServices(nodes.clone(), node.folded())]);
             if may_be_node_id(node) {
                 topics.push(Topic::Nodes(nodes));
                 topics.push(Topic::ServiceRows(scope));
@@ -149,14 +151,14 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             topics
         }
         Query::NodeChecks { tenancy, peer, node } => {
-            smallvec![Topic::NodeChecks(Scope::new(tenancy, peer).of_nodes(), node.folded())]
+            SmallVec::from([Topic::NodeChecks(Scope::new(tenancy, peer).of_nodes(), node.folded())])
         }
         Query::NodeState { tenancy, node } => {
             let scope = Scope::local(&tenancy.node_scope());
-            smallvec![
+            SmallVec::from([
                 Topic::NodeServices(scope.clone(), node.folded()),
-                Topic::NodeChecks(scope, node.folded())
-            ]
+                Topic::NodeChecks(scope, node.folded()),
+            ])
         }
         Query::ChecksInState { tenancy, peer, state } => {
             let scope = Scope::new(tenancy, peer);
@@ -170,9 +172,9 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             });
             topics
         }
-        Query::KvGet { tenancy, key } => smallvec![Topic::Kv(tenancy.clone(), key.clone())],
+        Query::KvGet { tenancy, key } => SmallVec::from([Topic::Kv(tenancy.clone(), key.clone())]),
         Query::KvList { tenancy, prefix } | Query::KvKeys { tenancy, prefix, .. } => {
-            smallvec![Topic::KvPrefix(tenancy.clone(), prefix.clone())]
+            SmallVec::from([Topic::KvPrefix(tenancy.clone(), prefix.clone())])
         }
         Query::ConfigEntry { tenancy, kind, .. } | Query::ConfigEntries { tenancy, kind: Some(kind) }
             if has_derived_status(*kind) =>
@@ -182,34 +184,28 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
         Query::ExportResources { partition } => {
             let owner = Tenancy::new(partition, "");
             let key = crate::export_resources::key_of(&owner);
-            smallvec![Topic::ConfigEntry(owner, key)]
+            SmallVec::from([Topic::ConfigEntry(owner, key)])
         }
         Query::ConfigEntry { tenancy, kind, name } => {
-            smallvec![Topic::ConfigEntry(tenancy.clone(), EntryKey::new(*kind, name))]
+            SmallVec::from([Topic::ConfigEntry(tenancy.clone(), EntryKey::new(*kind, name))])
         }
         Query::ConfigEntries { tenancy, kind } => match kind {
-            Some(kind) => smallvec![Topic::ConfigKind(tenancy.clone(), *kind)],
-            None => smallvec![Topic::ConfigEntries(tenancy.clone())],
+            Some(kind) => SmallVec::from([Topic::ConfigKind(tenancy.clone(), *kind)]),
+            None => SmallVec::from([Topic::ConfigEntries(tenancy.clone())]),
         },
-        Query::Intentions { about: IntentionsAbout::Source, .. } => {
-            smallvec![
-                Topic::EveryConfigKind(EntryKind::ServiceIntentions),
-                Topic::EveryConfigKind(EntryKind::SamenessGroup)
-            ]
-        }
-        Query::Intentions { tenancy, about: IntentionsAbout::Any, .. } => {
-            smallvec![
-                Topic::ConfigKind(tenancy.clone(), EntryKind::ServiceIntentions),
-                wildcard_intentions(tenancy)
-            ]
-        }
-        Query::Intentions { tenancy, .. } => {
-            smallvec![
-                Topic::ConfigKind(tenancy.clone(), EntryKind::ServiceIntentions),
-                groups_of(tenancy),
-                wildcard_intentions(tenancy)
-            ]
-        }
+        Query::Intentions { about: IntentionsAbout::Source, .. } => SmallVec::from([
+            Topic::EveryConfigKind(EntryKind::ServiceIntentions),
+            Topic::EveryConfigKind(EntryKind::SamenessGroup),
+        ]),
+        Query::Intentions { tenancy, about: IntentionsAbout::Any, .. } => SmallVec::from([
+            Topic::ConfigKind(tenancy.clone(), EntryKind::ServiceIntentions),
+            wildcard_intentions(tenancy),
+        ]),
+        Query::Intentions { tenancy, .. } => SmallVec::from([
+            Topic::ConfigKind(tenancy.clone(), EntryKind::ServiceIntentions),
+            groups_of(tenancy),
+            wildcard_intentions(tenancy),
+        ]),
         Query::Chain { tenancy, service } => {
             let mut topics = SmallVec::from_vec(vec![
                 TableTopic::CaRoots.into(),
@@ -244,42 +240,40 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
         Query::Coordinates { tenancy, node, .. } => {
             let nodes = Scope::local(&tenancy.node_scope());
             match node {
-                Some(node) => smallvec![Topic::Coordinate(nodes, node.folded())],
-                None => smallvec![Topic::Coordinates(nodes)],
+                Some(node) => SmallVec::from([Topic::Coordinate(nodes, node.folded())]),
+                None => SmallVec::from([Topic::Coordinates(nodes)]),
             }
         }
-        Query::Session { tenancy, id } => smallvec![Topic::Session(tenancy.clone(), id.clone())],
-        Query::Sessions { tenancy } => smallvec![Topic::Sessions(tenancy.clone())],
+        Query::Session { tenancy, id } => SmallVec::from([Topic::Session(tenancy.clone(), id.clone())]),
+        Query::Sessions { tenancy } => SmallVec::from([Topic::Sessions(tenancy.clone())]),
         Query::NodeSessions { tenancy, node } => {
-            smallvec![Topic::NodeSessions(tenancy.clone(), node.folded())]
+            SmallVec::from([Topic::NodeSessions(tenancy.clone(), node.folded())])
         }
         Query::Acl(query) => AclTopic::of(query).into_iter().map(Topic::Acl).collect(),
-        Query::ByAddress { .. } | Query::Usage => smallvec![Topic::Addresses],
+        Query::ByAddress { .. } | Query::Usage => SmallVec::from([Topic::Addresses]),
         Query::Overview { .. } | Query::PeerInstances { peer: None, .. } => {
-            smallvec![Topic::Addresses, TableTopic::Checks.into()]
+            SmallVec::from([Topic::Addresses, TableTopic::Checks.into()])
         }
         Query::PeerInstances { tenancy, peer: Some(peer) } => {
             SmallVec::from_vec(any_instance(Scope::new(tenancy, peer)).to_vec())
         }
         Query::GroupHealth(_) => sameness::topics(),
         Query::VirtualIp { tenancy, peer, service } => {
-            smallvec![Topic::VirtualIp(Scope::new(tenancy, peer), fold(service))]
+            SmallVec::from([Topic::VirtualIp(Scope::new(tenancy, peer), fold(service))])
         }
-        Query::CaRoots => smallvec![TableTopic::CaRoots.into()],
-        Query::CaConfig => smallvec![TableTopic::CaConfig.into(), TableTopic::CaRoots.into()],
-        Query::Autopilot => smallvec![TableTopic::Autopilot.into()],
+        Query::CaRoots => SmallVec::from([TableTopic::CaRoots.into()]),
+        Query::CaConfig => SmallVec::from([TableTopic::CaConfig.into(), TableTopic::CaRoots.into()]),
+        Query::Autopilot => SmallVec::from([TableTopic::Autopilot.into()]),
         Query::FederationStates | Query::MeshGateways | Query::FederationState { .. } => {
-            smallvec![TableTopic::FederationStates.into()]
+            SmallVec::from([TableTopic::FederationStates.into()])
         }
-        Query::AllConfigEntries => smallvec![TableTopic::ConfigEntries.into()],
+        Query::AllConfigEntries => SmallVec::from([TableTopic::ConfigEntries.into()]),
         Query::Partitions { .. }
         | Query::PartitionDetails { .. }
         | Query::Namespaces { .. }
-        | Query::Tenancies => {
-            smallvec![TableTopic::Tenancies.into()]
-        }
-        Query::PreparedQueries { .. } => smallvec![TableTopic::PreparedQueries.into()],
-        Query::Deadlines { .. } => smallvec![TableTopic::Deadlines.into()],
+        | Query::Tenancies => SmallVec::from([TableTopic::Tenancies.into()]),
+        Query::PreparedQueries { .. } => SmallVec::from([TableTopic::PreparedQueries.into()]),
+        Query::Deadlines { .. } => SmallVec::from([TableTopic::Deadlines.into()]),
         Query::Peering(query) => crate::peering::topics(query),
         // These queries never block.
         Query::Txn(_)
@@ -287,6 +281,6 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
         | Query::KvHistory(_)
         | Query::KvReplicas(_)
         | Query::BelowMinimum(_)
-        | Query::External(_) => smallvec![],
+        | Query::External(_) => SmallVec::new(),
     }
 }

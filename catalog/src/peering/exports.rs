@@ -7,7 +7,7 @@ use crate::{
     topic::{TableTopic, Topic},
 };
 use service_config::{View, sameness::Member};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -24,7 +24,7 @@ use types::{
 const CHAIN_KINDS: [EntryKind; 3] =
     [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
 
-pub(crate) fn topics(query: &PeeringQuery) -> SmallVec<[Topic; 2]> {
+pub(crate) fn topics(query: &PeeringQuery) -> SmallVec<Topic, 2> {
     let with_entries = |other: EntryKind, tables: &[TableTopic]| {
         let kinds =
             [EntryKind::ExportedServices, EntryKind::SamenessGroup, EntryKind::ServiceDefaults, other];
@@ -32,8 +32,8 @@ pub(crate) fn topics(query: &PeeringQuery) -> SmallVec<[Topic; 2]> {
         kinds.chain(tables.iter().copied().map(Topic::from)).collect()
     };
     match query {
-        PeeringQuery::Peerings { .. } => smallvec![TableTopic::Peerings.into()],
-        PeeringQuery::TrustBundles { service: None, .. } => smallvec![TableTopic::TrustBundles.into()],
+        PeeringQuery::Peerings { .. } => SmallVec::from([TableTopic::Peerings.into()]),
+        PeeringQuery::TrustBundles { service: None, .. } => SmallVec::from([TableTopic::TrustBundles.into()]),
         PeeringQuery::TrustBundles { .. } => {
             with_entries(EntryKind::ProxyDefaults, &[TableTopic::TrustBundles])
         }
@@ -74,13 +74,13 @@ impl Store {
     }
 
     /// The topics that a blocking `query` must watch, given the current state.
-    pub(crate) fn peering_topics(&self, query: &PeeringQuery) -> SmallVec<[Topic; 2]> {
+    pub(crate) fn peering_topics(&self, query: &PeeringQuery) -> SmallVec<Topic, 2> {
         // If the partition has no trust bundles, do not watch config entries. Every proxy runs this query, so each config entry change
         // would wake them all.
         if let PeeringQuery::TrustBundles { partition, .. } = query
             && self.peerings.in_partition(partition).all(|row| row.bundle.is_none())
         {
-            return smallvec![TableTopic::TrustBundles.into()];
+            return SmallVec::from([TableTopic::TrustBundles.into()]);
         }
         topics(query)
     }

@@ -22,7 +22,7 @@ const MEMBER_KINDS: [EntryKind; 2] = [EntryKind::SamenessGroup, EntryKind::Expor
 pub(crate) type Member = (Tenancy, PeerName);
 
 /// The topics that a sameness group lookup can depend on, whichever members the group has.
-pub(crate) fn topics() -> SmallVec<[Topic; 2]> {
+pub(crate) fn topics() -> SmallVec<Topic, 2> {
     let gateways = [EntryKind::TerminatingGateway, EntryKind::IngressGateway, EntryKind::ServiceDefaults];
     let kinds = MEMBER_KINDS.into_iter().chain(gateways).map(Topic::EveryConfigKind);
     kinds.chain([Topic::Addresses, TableTopic::Checks.into()]).collect()
@@ -64,7 +64,7 @@ impl Store {
     }
 
     /// The topics that a blocking lookup must watch, given the current state.
-    pub(crate) fn group_topics(&self, lookup: &GroupLookup) -> SmallVec<[Topic; 2]> {
+    pub(crate) fn group_topics(&self, lookup: &GroupLookup) -> SmallVec<Topic, 2> {
         let rows = self.member_queries(lookup).into_iter().flat_map(|query| topics_of(&query, false));
         rows.chain(MEMBER_KINDS.map(Topic::EveryConfigKind)).collect()
     }

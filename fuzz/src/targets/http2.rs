@@ -115,7 +115,7 @@ pub(super) fn http2_scanner(input: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     #[test]
     fn mutated_header_blocks_decode_as_in_h2() {

@@ -114,7 +114,7 @@ impl GossipHandle {
         let known = rejoin.iter().map(|m| (m.name.clone(), m.addr)).collect();
         // Everybody restarts with the same list; a random order spreads them over it.
         for i in (1..rejoin.len()).rev() {
-            rejoin.swap(i, rand::Rng::random_range(&mut rng, 0..=i));
+            rejoin.swap(i, rand::RngExt::random_range(&mut rng, 0..=i));
         }
         let mut core = Core::new(core_config, Duration::ZERO, rng).map_err(StartError::Member)?;
         let (source, remembered) =

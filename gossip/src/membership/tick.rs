@@ -8,7 +8,7 @@ use crate::{
 use faults::Fault;
 use foca::Message;
 use poll::Backoff;
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::{collections::BTreeMap, time::Duration};
 
 const REAP_EVERY: Duration = Duration::from_secs(1);

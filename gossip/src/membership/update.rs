@@ -3,7 +3,7 @@
 use super::{Core, Leave};
 use crate::{NodeId, packet::Item, packet::Packet, suspicion::Suspicion};
 use foca::{Identity as _, Incarnation, Member, State};
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::time::Duration;
 
 /// With more suspects than this, suspicion confirmations are not gossiped: they would arrive too late, and double the traffic.

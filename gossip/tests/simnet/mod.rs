@@ -5,7 +5,7 @@
 pub mod faults;
 
 use gossip::{Core, CoreConfig, Keyring, MemberEvent, NameConflict, NodeId, Output, SharedRecords, Timing};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{
     cmp::Reverse,

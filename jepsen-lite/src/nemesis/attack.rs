@@ -4,7 +4,7 @@ use super::{Mix, Nemesis, injector::Injector, pause, processes::Processes, progr
 use crate::{cluster::Cluster, net::Net, run::Plan};
 use anyhow::{Result, anyhow};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{
     ops::Range,
     sync::atomic::{AtomicUsize, Ordering},

@@ -7,7 +7,7 @@ use crate::{
     net::Rules,
 };
 use anyhow::{Context, Result, ensure};
-use rand::{Rng, rngs::SmallRng, seq::SliceRandom};
+use rand::{RngExt, rngs::SmallRng, seq::SliceRandom};
 use rustix::process::Signal;
 use std::{
     collections::BTreeSet,

@@ -4,7 +4,7 @@
 
 use super::link::Link;
 use parking_lot::{Condvar, Mutex, RwLock};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque},

@@ -26,11 +26,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
-use tokio_rustls::{
-    TlsConnector,
-    client::TlsStream,
-    rustls::{ClientConfig, RootCertStore},
-};
+use tokio_rustls::{TlsConnector, client::TlsStream, rustls::RootCertStore};
 
 /// The source address of a flood from one caller.
 pub(super) const SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 3, 1);
@@ -128,7 +124,7 @@ impl Flood {
         };
         let mut roots = RootCertStore::empty();
         roots.add(stage.certificate.der().clone())?;
-        let mut tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let mut tls = harness::tls::client()?.with_root_certificates(roots).with_no_client_auth();
         tls.alpn_protocols.extend((stage.plan.transport == Transport::Http2).then(|| b"h2".to_vec()));
         let tls = Arc::new(tls).into();
         Ok(Self { plan: stage.plan.clone(), agent, messages, tls, tally: Mutex::default() })

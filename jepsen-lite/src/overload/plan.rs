@@ -2,7 +2,7 @@
 
 use super::{data::Data, routes::Route};
 use anyhow::{Context, Result};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::fmt;
 
 /// Reads whose cost grows with the state, with their weights.

@@ -9,7 +9,7 @@ use crate::{
     ops::Op,
     rules,
 };
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 

@@ -6,7 +6,7 @@ use crate::{
     history::{Call, Outcome},
     ops::{Op, Register},
 };
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 const CALLS: u64 = 200;

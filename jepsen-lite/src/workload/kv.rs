@@ -7,7 +7,7 @@ use crate::{
     ops::{Mode, Op, Register},
     rules,
 };
-use rand::Rng;
+use rand::RngExt;
 
 /// The number of keys in use at a time. Keys are replaced regularly, because short histories are quick to check.
 const KEYS: u64 = 3;

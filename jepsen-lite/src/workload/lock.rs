@@ -8,7 +8,7 @@ use crate::{
     rules,
 };
 use anyhow::{Result, bail};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 use std::{sync::atomic::Ordering, time::Duration};
 

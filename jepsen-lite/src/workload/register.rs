@@ -6,7 +6,7 @@ use crate::{
     ops::{Mode, Op, Register},
     rules,
 };
-use rand::Rng;
+use rand::RngExt;
 use std::time::Duration;
 
 const NAMES: u64 = 2;

@@ -9,7 +9,7 @@ use crate::{
     ops::Op,
     rules::Finding,
 };
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Instant};
 

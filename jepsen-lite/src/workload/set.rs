@@ -6,7 +6,7 @@ use crate::{
     ops::Op,
     rules,
 };
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 
 const CALLS: u64 = 600;

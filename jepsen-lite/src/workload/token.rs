@@ -8,7 +8,7 @@ use crate::{
     ops::Op,
     rules::Finding,
 };
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 /// Number of calls per token.

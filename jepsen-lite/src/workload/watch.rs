@@ -6,7 +6,7 @@ use crate::{
     ops::Op,
     rules,
 };
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use openraft::{
     EntryPayload, Membership, RaftLogReader,
     storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine},
 };
-use rand::{Rng, RngCore, rngs::SmallRng};
+use rand::{Rng, RngExt, rngs::SmallRng};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, io,

@@ -2,7 +2,7 @@
 
 use super::{File, Files, Space};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use std::{
     collections::BTreeMap,
     io,
@@ -116,7 +116,7 @@ impl Content {
         self.allocated.max(self.current.len() as u64)
     }
     /// What a power cut leaves.
-    fn after(&self, tail: Tail, rng: &mut impl Rng) -> Vec<u8> {
+    fn after(&self, tail: Tail, rng: &mut impl RngExt) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         let unsynced: usize = self.pending.iter().map(|(_, written)| written.len()).sum();
         let mut left = match tail {
@@ -230,16 +230,16 @@ impl MemFiles {
 
     /// Cuts the power: open handles fail from now on, and the answer is the disk as the next start finds it. Of what was
     /// not synced, `rng` decides which sectors and which name changes made it.
-    pub fn crash(&self, rng: &mut impl Rng) -> Self {
+    pub fn crash(&self, rng: &mut impl RngExt) -> Self {
         self.cut(Tail::Scattered, Names::Some, false, rng)
     }
 
     /// As [`Self::crash`], with a choice of what is lost; allocated bytes that nothing was written to are there, as zeros.
-    pub fn crash_as(&self, tail: Tail, names: Names, rng: &mut impl Rng) -> Self {
+    pub fn crash_as(&self, tail: Tail, names: Names, rng: &mut impl RngExt) -> Self {
         self.cut(tail, names, true, rng)
     }
 
-    fn cut(&self, tail: Tail, names: Names, zeros: bool, rng: &mut impl Rng) -> Self {
+    fn cut(&self, tail: Tail, names: Names, zeros: bool, rng: &mut impl RngExt) -> Self {
         let mut disk = self.0.lock();
         disk.dead = true;
         let keep = match names {

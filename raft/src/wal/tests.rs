@@ -11,7 +11,7 @@ use crate::{
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use proptest::prelude::*;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use runtime::{Shutdown, Tasks};
 use std::{
     path::PathBuf,

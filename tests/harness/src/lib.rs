@@ -10,6 +10,7 @@ pub mod needs;
 pub mod process;
 mod settings;
 pub mod stored;
+pub mod tls;
 pub mod tools;
 
 pub use settings::{SCRATCH_VARIABLE, check_latency, number, scratch, seed};

@@ -5,7 +5,7 @@ use harness::{
     cluster::{Cluster, wait_for},
     process::{binary, call, clean_command},
 };
-use rand::{Rng, SeedableRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,8 +153,7 @@ impl Generator {
     }
 
     fn sources(&mut self, with_permissions: bool) -> Value {
-        let names: Vec<_> =
-            ["web", "job", "*", "*/*"].choose_multiple(&mut self.0, 2).copied().map(parts).collect();
+        let names: Vec<_> = ["web", "job", "*", "*/*"].sample(&mut self.0, 2).copied().map(parts).collect();
         let source = |(namespace, name)| {
             let (key, value) =
                 match with_permissions && self.0.random() {
@@ -186,7 +185,7 @@ impl Generator {
                 (
                     "splitter",
                     "Splits",
-                    SERVICES.choose_multiple(&mut self.0, 2).copied().map(parts).map(split).collect(),
+                    SERVICES.sample(&mut self.0, 2).copied().map(parts).map(split).collect(),
                 )
             }
             10 => ("resolver", "Redirect", self.target()),

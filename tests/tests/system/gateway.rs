@@ -9,7 +9,7 @@ use harness::{
 };
 use rustix::process::Signal;
 use rustls::{
-    ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned,
+    ClientConnection, ServerConnection, StreamOwned,
     pki_types::{CertificateDer, PrivateKeyDer},
 };
 use serde_json::{Value, json};
@@ -177,7 +177,7 @@ fn tls_server(name: &'static str) -> Result<(u16, CertificateDer<'static>)> {
     let made = rcgen::generate_simple_self_signed(vec!["mesh.example".to_owned()])?;
     let cert = made.cert.der().clone();
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).map_err(anyhow::Error::msg)?;
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert.clone()], key)?;
+    let config = harness::tls::server()?.with_no_client_auth().with_single_cert(vec![cert.clone()], key)?;
     let config = Arc::new(config);
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
@@ -205,7 +205,7 @@ fn tls_server(name: &'static str) -> Result<(u16, CertificateDer<'static>)> {
 /// Opens a TLS connection to `name` through the gateway. The client accepts and retains any certificate.
 fn tls_client(gateway: SocketAddr, name: &str) -> Result<StreamOwned<ClientConnection, TcpStream>> {
     let config =
-        ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
+        harness::tls::client()?.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
     let config = Arc::new(config.with_no_client_auth());
     let stream = TcpStream::connect_timeout(&gateway, *WAIT_TIMEOUT)?;
     stream.set_read_timeout(Some(*WAIT_TIMEOUT))?;
@@ -221,7 +221,6 @@ mod anyone {
     use rustls::{
         DigitallySignedStruct, Error, SignatureScheme,
         client::danger::{HandshakeSignatureValid as Valid, ServerCertVerified, ServerCertVerifier},
-        crypto::ring::default_provider,
         pki_types::{CertificateDer, ServerName, UnixTime},
     };
 
@@ -253,7 +252,7 @@ mod anyone {
             Ok(Valid::assertion())
         }
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            default_provider().signature_verification_algorithms.supported_schemes()
+            harness::tls::provider().signature_verification_algorithms.supported_schemes()
         }
     }
 }

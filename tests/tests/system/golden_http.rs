@@ -19,7 +19,6 @@ fn recorded_requests_under_access_control() -> Result<()> {
     recorded("acl")
 }
 
-#[expect(clippy::print_stdout, reason = "a report for whoever runs the test with --nocapture")]
 fn recorded(recording: &str) -> Result<()> {
     let (binary, cases, gaps) = (binary()?, cases(recording)?, gaps(recording)?);
     let outcomes = replay(&binary, recording, &cases, |case| gaps.iter().any(|g| g.covers(&case.id)))?;

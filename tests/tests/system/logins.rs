@@ -301,7 +301,7 @@ fn pods(cluster: &Cluster) -> Result<()> {
     let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?;
     let key = made.signing_key.serialize_der().try_into().map_err(anyhow::Error::msg)?;
     let tls =
-        ServerConfig::builder().with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)?;
+        harness::tls::server()?.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)?;
     let (signer, (web, answers)) = (Signer::new()?, serve(Some(Arc::new(tls)))?);
     let account = signer.token(&json!({"sub": "reviewer"}));
     let config = |authority: &str| json!({"Host": format!("https://{web}"), "CACert": authority, "ServiceAccountJWT": account});

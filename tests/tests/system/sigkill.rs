@@ -7,7 +7,7 @@ use harness::{
     cluster::{Cluster, wait_for},
     process::{call, now},
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::Value;
 use std::{
     collections::HashMap,

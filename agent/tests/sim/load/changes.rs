@@ -3,7 +3,7 @@
 use super::Application;
 use crate::{check::Mark, host::PRIMARY};
 use praetor::Agent;
-use rand::Rng;
+use rand::RngExt;
 use rpc::Reader as _;
 use types::{
     PeerName, Tenancy,

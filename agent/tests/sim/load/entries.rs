@@ -6,7 +6,7 @@ use crate::{
     host::{PRIMARY, SECONDARY},
 };
 use praetor::Agent;
-use rand::Rng;
+use rand::RngExt;
 use rpc::Reader as _;
 use serde_json::json;
 use types::{

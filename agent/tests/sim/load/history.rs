@@ -6,7 +6,7 @@ use crate::{
     host::PRIMARY,
 };
 use praetor::Agent;
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 use rpc::Reader as _;
 use types::{
     Tenancy,

@@ -8,7 +8,7 @@ use types::Str;
 /// Maps a name or secret to row IDs. Each key holds a list, because two rows can briefly share a key during ACL replication. The result is
 /// therefore independent of the order of the changes.
 #[derive(Clone, Default, PartialEq, Debug)]
-pub(super) struct Lookup<K: Ord + Clone>(OrdMap<K, SmallVec<[Str; 1]>>);
+pub(super) struct Lookup<K: Ord + Clone>(OrdMap<K, SmallVec<Str, 1>>);
 
 impl<K: Ord + Clone> Lookup<K> {
     /// Returns the ID for this key. If several rows share the key, the highest ID wins.

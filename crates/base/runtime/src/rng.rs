@@ -1,6 +1,6 @@
 //! Randomness from one root seed.
 
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// Root seed; every component forks its own generator by label, so that adding one consumer does not shift the others.
@@ -14,7 +14,7 @@ impl RngSeed {
     }
     /// A seed from the operating system.
     pub fn from_os() -> Self {
-        Self(rand::rngs::OsRng.try_next_u64_or_zero())
+        Self(rand::rngs::SysRng.try_next_u64_or_zero())
     }
     /// The generator of the component `label`.
     pub fn fork(self, label: &str) -> ChaCha8Rng {
@@ -31,9 +31,9 @@ trait OsSeed {
     fn try_next_u64_or_zero(&mut self) -> u64;
 }
 
-impl OsSeed for rand::rngs::OsRng {
+impl OsSeed for rand::rngs::SysRng {
     fn try_next_u64_or_zero(&mut self) -> u64 {
-        use rand::TryRngCore;
+        use rand::TryRng;
         self.try_next_u64()
             .unwrap_or_else(|_| ChaCha8Rng::seed_from_u64(u64::from(std::process::id())).next_u64())
     }

@@ -38,16 +38,26 @@ macro_rules! name {
     };
 }
 
-name!(/// Name of a catalog node.
-    NodeName);
-name!(/// Name of a service, shared by all its instances.
-    ServiceName);
-name!(/// Id of a service instance, unique on its node.
-    ServiceId);
-name!(/// Id of a health check, unique on its node.
-    CheckId);
-name!(/// Name of a datacenter (lower case).
-    DatacenterName);
+name!(
+    /// Name of a catalog node.
+    NodeName
+);
+name!(
+    /// Name of a service, shared by all its instances.
+    ServiceName
+);
+name!(
+    /// Id of a service instance, unique on its node.
+    ServiceId
+);
+name!(
+    /// Id of a health check, unique on its node.
+    CheckId
+);
+name!(
+    /// Name of a datacenter (lower case).
+    DatacenterName
+);
 
 /// Lower-cases `s`, without allocating when it is short or already lower case.
 pub fn fold(s: &str) -> Str {

@@ -8,7 +8,7 @@ use crate::{
     status::Status,
     tenancies::TenancyReplicator,
 };
-use rand::Rng;
+use rand::RngExt;
 use rpc::{Datacenters, Follower, Pace, Reader, Writer};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{sync::Arc, time::Duration};

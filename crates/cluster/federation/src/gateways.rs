@@ -1,7 +1,7 @@
 //! Chooses which mesh gateways to try for a datacenter, and in which order. It does no I/O, and takes time and randomness as arguments.
 
 use poll::Backoff;
-use rand::{RngCore, seq::SliceRandom};
+use rand::{Rng, seq::SliceRandom};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -261,7 +261,7 @@ impl Records {
         now: Instant,
         datacenter: &Str,
         mut list: Vec<Candidate>,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Vec<Candidate> {
         list.shuffle(rng);
         let out = |c: &Candidate| self.of(&c.endpoint, datacenter).until.is_some_and(|until| now < until);

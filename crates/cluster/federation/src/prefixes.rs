@@ -7,7 +7,7 @@ use crate::{
     replicate::Kind,
     status::{Replication, Status},
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use rpc::{Pace, Poller, Reader, Writer};
 use runtime::{Shutdown, WallClock};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

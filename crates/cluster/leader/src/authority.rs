@@ -1,7 +1,7 @@
 //! Creates the initial CA root when a leader finds none.
 
 use connect_ca::{CaError, RootParams, Settings, default_config, first_ca};
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use types::{Opaque, Str, ca::CaConfig, command::Command};
 
 const NAME_ID_CHARS: usize = 8;
@@ -33,7 +33,7 @@ pub(crate) fn first_root(
     cluster_id: Option<&Str>,
     overrides: Option<&Opaque>,
     unix_ms: u64,
-    rng: &mut impl RngCore,
+    rng: &mut impl Rng,
 ) -> Result<RootPlan, CaError> {
     let cluster_id = cluster_id.cloned().unwrap_or_else(|| {
         let mut bytes = [0; 16];

@@ -19,7 +19,7 @@ use crate::{
     orphans::Orphans,
     stability::Memory,
 };
-use rand::RngCore;
+use rand::Rng;
 use rpc::{Reader, Readiness, Renewals, Writer};
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{
@@ -168,7 +168,7 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
     }
 }
 
-impl<R: RngCore> Duties<'_, R> {
+impl<R: Rng> Duties<'_, R> {
     /// Runs the duties until a request reports lost leadership. If the term has not ended after all (a failed leadership
     /// transfer), the caller starts them again.
     async fn run(&mut self, events: &mut mpsc::Receiver<MemberEvent>) {

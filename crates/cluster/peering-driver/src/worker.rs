@@ -13,7 +13,7 @@ use peering::{
     message::Payload,
     pacing::Retry,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,

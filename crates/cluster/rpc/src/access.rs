@@ -8,7 +8,7 @@ use ahash::AHashMap;
 use catalog::{AclTopic, Store, TableTopic, Topic};
 use lru::LruCache;
 use parking_lot::Mutex;
-use rand::RngCore as _;
+use rand::Rng as _;
 use runtime::RngSeed;
 use std::{
     num::NonZeroUsize,

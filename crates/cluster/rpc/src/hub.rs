@@ -70,7 +70,7 @@ impl Waiting {
         }
     }
 
-    fn ids(&self) -> smallvec::SmallVec<[u64; 1]> {
+    fn ids(&self) -> smallvec::SmallVec<u64, 1> {
         match self {
             Self::One(id, _) => [*id].into(),
             Self::Many(all) => all.keys().copied().collect(),
@@ -95,7 +95,7 @@ impl Waiting {
 /// A place among the watchers of some topics; given back on drop.
 pub struct Subscription {
     id: u64,
-    topics: smallvec::SmallVec<[Arc<Topic>; 2]>,
+    topics: smallvec::SmallVec<Arc<Topic>, 2>,
     notify: Arc<Notify>,
     watchers: Weak<Mutex<Watchers>>,
 }
@@ -158,7 +158,7 @@ impl ViewHub {
         if watchers.count == 0 {
             return;
         }
-        let mut woken: smallvec::SmallVec<[&Waiting; 8]> = smallvec::SmallVec::new();
+        let mut woken: smallvec::SmallVec<&Waiting, 8> = smallvec::SmallVec::new();
         woken.extend(changes.topics().iter().filter_map(|topic| watchers.by_topic.get(topic)));
         for (tenancy, key) in changes.kv_keys() {
             woken.extend(watchers.by_topic.get(&Topic::Kv(tenancy.clone(), key.clone())));

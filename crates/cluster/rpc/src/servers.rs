@@ -1,7 +1,7 @@
 //! The servers of the own datacenter, as a client agent sees them.
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use runtime::RngSeed;
 use std::{

@@ -63,7 +63,7 @@ pub use as_server::AsServer;
 pub use callers::name_of_query;
 pub use observations::PROBE_TIMEOUT;
 use overload::{Governor, current};
-use rand::Rng as _;
+use rand::RngExt as _;
 pub use resolve_token::request_tenancy;
 pub use restore::{Restore, RestoreError};
 use routing::unexpected;

@@ -10,7 +10,7 @@ use local::{
 };
 use outbound::{AllowList, Environment};
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use runtime::Shutdown;
 use std::{

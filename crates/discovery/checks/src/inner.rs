@@ -11,7 +11,7 @@ use crate::{
 };
 use local::{Change, Key, LocalError, Operation, PersistedCheckState, Registry};
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use runtime::{RngSeed, Tasks, WallClock};
 use std::sync::{

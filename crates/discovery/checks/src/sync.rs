@@ -71,7 +71,7 @@ impl SyncSignal {
 
     pub(crate) fn resume(&self) {
         // Resuming when not paused is a no-op.
-        let _ = self.paused.fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1));
+        let _ = self.paused.try_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1));
         self.work.notify_one();
     }
 

@@ -12,10 +12,10 @@ const ROWS_MAX: usize = 100_000;
 const KEY_INLINE_BYTES: usize = 64;
 
 /// The cache key: the lowercased name and a code for the query type. Query types that need the same lookup share a code.
-pub(crate) type Key = smallvec::SmallVec<[u8; KEY_INLINE_BYTES]>;
+pub(crate) type Key = smallvec::SmallVec<u8, KEY_INLINE_BYTES>;
 
 pub(crate) fn key(request: &Request<'_>) -> Key {
-    let mut key = Key::from_slice(request.name_wire());
+    let mut key = Key::from(request.name_wire());
     key.make_ascii_lowercase();
     key.push(match request.qtype() {
         rtype::A | rtype::AAAA | rtype::ANY | rtype::TXT => 0,

@@ -10,7 +10,7 @@ use dns::{
     View, answer, parse, plan,
 };
 use overload::{Name, top::Usage};
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 use rpc::{Version, limits::REFUSAL_INTERVAL, name_of_query};
 use std::net::IpAddr;
 use std::{

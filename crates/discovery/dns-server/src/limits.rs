@@ -161,7 +161,7 @@ impl Waiting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
     fn client(host: u8, holds_connection: bool) -> Client {
         Client { address: Some([10, 0, 0, host].into()), holds_connection }

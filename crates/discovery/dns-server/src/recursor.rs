@@ -15,7 +15,7 @@ use failures::Failures;
 use health::{Attempt, Change, Health, Route};
 use hickory_proto::{op::Message, rr::RData};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::Instant;
 

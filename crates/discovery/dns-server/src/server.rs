@@ -15,7 +15,7 @@ use arc_swap::ArcSwap;
 use dns::{Compressor, DnsConfig, Zone};
 use parking_lot::Mutex;
 use platform::socket::batch;
-use rand::RngCore;
+use rand::Rng;
 use rpc::limits::{Call, ClientLimits, Source};
 use runtime::{LogThrottle, Net, RngSeed, Tasks, WallClock};
 use std::{
@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     refusal_log: Mutex<LogThrottle>,
     spare: Mutex<Vec<Hot>>,
     names: Mutex<Vec<Compressor>>,
-    seeds: Mutex<Box<dyn RngCore + Send>>,
+    seeds: Mutex<Box<dyn Rng + Send>>,
     /// When an operator was last told of a token that does not exist.
     told: Mutex<Option<Instant>>,
 }

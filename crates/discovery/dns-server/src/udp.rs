@@ -62,7 +62,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
             errors = 0;
             hot.refresh();
             let (now, limits) = (shared.now(), shared.limits());
-            let mut answered: smallvec::SmallVec<[(Peer, usize); BATCH]> = smallvec::SmallVec::new();
+            let mut answered: smallvec::SmallVec<(Peer, usize), BATCH> = smallvec::SmallVec::new();
             for (i, out) in outs.iter_mut().enumerate().take(n) {
                 let (packet, peer) = (batch.packet(i), batch.peer(i));
                 let mut done = match limits {
@@ -94,7 +94,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
             } else {
                 backlog.end_batch(n, took, || batch::queued(&socket));
             }
-            let answers: smallvec::SmallVec<[(Peer, &[u8]); BATCH]> =
+            let answers: smallvec::SmallVec<(Peer, &[u8]), BATCH> =
                 answered.iter().map(|&(peer, i)| (peer, outs[i].as_slice())).collect();
             send_all(&socket, &answers).await;
             if n < BATCH || took >= TURN {

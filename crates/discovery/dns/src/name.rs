@@ -10,12 +10,12 @@ pub const LABEL_BYTES_MAX: usize = 63;
 
 /// A complete name as length-prefixed labels with the root label at the end. Letter case is kept.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Name(SmallVec<[u8; 48]>);
+pub struct Name(SmallVec<u8, 48>);
 
 impl Name {
     /// The root name.
     pub fn root() -> Self {
-        Self(SmallVec::from_slice(&[0]))
+        Self(SmallVec::from(&[0]))
     }
 
     /// From text, with or without the final dot; no escapes, so every byte but the dot stands for itself.
@@ -46,7 +46,7 @@ impl Name {
     /// From checked wire bytes.
     pub(crate) fn from_wire(wire: &[u8]) -> Self {
         debug_assert!(wire.last() == Some(&0));
-        Self(SmallVec::from_slice(wire))
+        Self(SmallVec::from(wire))
     }
 
     /// Bytes of the wire form.
@@ -60,12 +60,12 @@ impl Name {
     }
 }
 
-fn push_label(wire: &mut SmallVec<[u8; 48]>, label: &[u8]) -> Option<()> {
+fn push_label(wire: &mut SmallVec<u8, 48>, label: &[u8]) -> Option<()> {
     if label.is_empty() || label.len() > LABEL_BYTES_MAX {
         return None;
     }
     wire.push(label.len() as u8);
-    wire.extend_from_slice(label);
+    wire.extend(label);
     Some(())
 }
 

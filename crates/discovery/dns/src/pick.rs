@@ -1,6 +1,6 @@
 //! Uniform random order, without shuffling more than is looked at.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use smallvec::SmallVec;
 
 /// Up to this many draws the moved positions are kept in a list.
@@ -12,7 +12,7 @@ pub(crate) struct Draw {
     n: usize,
     drawn: usize,
     /// Positions that no longer hold their own number.
-    moved: SmallVec<[(u32, u32); SPARSE_MAX]>,
+    moved: SmallVec<(u32, u32), SPARSE_MAX>,
     /// The whole permutation, once so many are drawn that the list would be slow.
     all: Vec<u32>,
     sorted: bool,

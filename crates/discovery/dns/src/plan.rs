@@ -331,7 +331,7 @@ pub fn plan_name(name: &[u8], qtype: u16, zone: &Zone, config: &DnsConfig) -> Pl
     if qtype == rtype::SOA || qtype == rtype::NS {
         return servers(zone, config);
     }
-    let mut labels: SmallVec<[Str; 8]> = SmallVec::new();
+    let mut labels: SmallVec<Str, 8> = SmallVec::new();
     for label in Labels(&name[..start]) {
         match std::str::from_utf8(label) {
             Ok(text) if !text.contains('.') => labels.push(lower(text)),

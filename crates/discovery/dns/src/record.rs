@@ -36,8 +36,8 @@ impl<'a> NameRef<'a> {
     }
     pub fn to_name(self, question: &[u8]) -> Name {
         let (a, b) = self.pieces(question);
-        let mut wire: SmallVec<[u8; 64]> = SmallVec::from_slice(a);
-        wire.extend_from_slice(b);
+        let mut wire: SmallVec<u8, 64> = SmallVec::from(a);
+        wire.extend(b);
         Name::from_wire(&wire)
     }
 }
@@ -97,7 +97,7 @@ pub(crate) struct Rec<'a> {
     pub data: Data<'a>,
 }
 
-pub(crate) type Section<'a> = SmallVec<[Rec<'a>; 8]>;
+pub(crate) type Section<'a> = SmallVec<Rec<'a>, 8>;
 
 /// An answer before it is fitted and written.
 #[derive(Debug, Default)]

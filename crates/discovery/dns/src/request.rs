@@ -65,7 +65,7 @@ pub struct Edns {
     /// Largest datagram that the client takes.
     pub udp_size: u16,
     /// Payload of its client-subnet option.
-    pub(crate) client_subnet: Option<SmallVec<[u8; CLIENT_SUBNET_BYTES_MAX]>>,
+    pub(crate) client_subnet: Option<SmallVec<u8, CLIENT_SUBNET_BYTES_MAX>>,
 }
 
 /// One question.
@@ -190,7 +190,7 @@ fn find_edns(b: &[u8], mut at: usize, records: usize) -> Option<Option<Edns>> {
 }
 
 #[expect(clippy::option_option, reason = "outer: readable, inner: present")]
-fn client_subnet(mut data: &[u8]) -> Option<Option<SmallVec<[u8; CLIENT_SUBNET_BYTES_MAX]>>> {
+fn client_subnet(mut data: &[u8]) -> Option<Option<SmallVec<u8, CLIENT_SUBNET_BYTES_MAX>>> {
     while !data.is_empty() {
         let code = read_u16(data, 0)?;
         let len = usize::from(read_u16(data, 2)?);
@@ -199,7 +199,7 @@ fn client_subnet(mut data: &[u8]) -> Option<Option<SmallVec<[u8; CLIENT_SUBNET_B
             if !(4..=CLIENT_SUBNET_BYTES_MAX).contains(&len) {
                 return None;
             }
-            let mut copy = SmallVec::from_slice(value);
+            let mut copy = SmallVec::from(value);
             // Our answers do not depend on the subnet, which a scope of 0 says.
             copy[3] = 0;
             return Some(Some(copy));

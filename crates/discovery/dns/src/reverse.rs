@@ -20,7 +20,7 @@ pub(crate) fn under_arpa(name: &[u8]) -> bool {
 
 /// The address that a complete reverse name stands for.
 pub(crate) fn parse(name: &[u8]) -> Option<IpAddr> {
-    let labels: SmallVec<[&[u8]; 34]> = Labels(name).collect();
+    let labels: SmallVec<&[u8], 34> = Labels(name).collect();
     let n = labels.len();
     if n == 6 && labels[4].eq_ignore_ascii_case(b"in-addr") {
         let mut octets = [0; 4];
@@ -62,7 +62,7 @@ pub(crate) fn address_hex(ip: IpAddr) -> String {
 
 /// Whether a wire name is an ancestor of the reverse names of addresses.
 pub(crate) fn is_reverse_prefix(name: &[u8]) -> bool {
-    let labels: SmallVec<[&[u8]; 34]> = Labels(name).collect();
+    let labels: SmallVec<&[u8], 34> = Labels(name).collect();
     let is_octet = |label: &&[u8]| octet(label).is_some();
     let is_nibble = |label: &&[u8]| matches!(label, [digit] if digit.is_ascii_hexdigit());
     under_arpa(name)

@@ -2,7 +2,7 @@
 //!
 //! `PRAETOR_SIM_SEEDS` sets the number of histories per test, starting at `PRAETOR_SIM_FIRST_SEED`. `PRAETOR_SIM_SEED` replays a single one.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 

@@ -14,7 +14,7 @@ use kube::{
     Api,
     api::{ApiResource, DynamicObject},
 };
-use rand::{TryRngCore as _, rngs::OsRng};
+use rand::{TryRng as _, rngs::SysRng};
 use runtime::{SystemClock, WallClock as _};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -60,7 +60,7 @@ async fn prepare(cluster: &Cluster, plan: &Prepare) -> Result<()> {
 
 fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
-    OsRng.try_fill_bytes(&mut bytes).context("reading random data")?;
+    SysRng.try_fill_bytes(&mut bytes).context("reading random data")?;
     Ok(bytes)
 }
 

@@ -11,7 +11,6 @@ use rcgen::{
 use rustls::{
     RootCertStore, ServerConfig,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier as _},
-    crypto::ring,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _};
 use std::{sync::Arc, time::Duration};
@@ -83,7 +82,7 @@ impl Issued {
 
     pub(super) fn server_config(&self) -> Result<ServerConfig> {
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes()).ok().context("the key is not PEM")?;
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(tls::ring_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(vec![self.leaf()?], key)?;
@@ -106,7 +105,7 @@ impl Issued {
         for ca in CertificateDer::pem_slice_iter(bundle.as_bytes()) {
             roots.add(ca?)?;
         }
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(tls::ring_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
         let (leaf, now) = (self.leaf()?, UnixTime::since_unix_epoch(Duration::from_secs(now)));
         for name in names {

@@ -15,7 +15,7 @@ use crate::{
 };
 use cloud_credentials::Fetch;
 use parking_lot::Mutex;
-use rand::{Rng as _, RngCore as _};
+use rand::{Rng as _, RngExt as _};
 use rand_chacha::ChaCha8Rng;
 use runtime::{BoxFuture, RngSeed, WallClock};
 use std::{sync::Arc, time::Duration};

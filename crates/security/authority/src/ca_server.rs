@@ -14,7 +14,7 @@ use connect_ca::{
     configured_cluster_id, trust_domain,
 };
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use rpc::{Consensus, ViewHub};
 use runtime::{BoxFuture, RngSeed, WallClock};

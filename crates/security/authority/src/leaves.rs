@@ -5,7 +5,7 @@ use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use poll::Backoff;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use rpc::{Follower, Pace, Reader};
 use runtime::{RngSeed, Tasks, WallClock};

@@ -8,7 +8,7 @@ use crate::{ca_server::Stored, schedule, unix_s};
 use connect_ca::{Csr, Identity, KeyPair, Settings, Signing, SpiffeId, key_pem, leaf_csr, trust_domain};
 use parking_lot::Mutex;
 use poll::Backoff;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use rpc::ViewHub;
 use runtime::{RngSeed, Tasks, WallClock};

@@ -10,7 +10,7 @@ use crate::{
     signature::curve,
     spiffe::SpiffeId,
 };
-use rand10::rngs::SysRng;
+use rand::rngs::SysRng;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyIdMethod, KeyPair,
     PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PublicKeyData as _, SanType, SerialNumber,

@@ -43,7 +43,7 @@ pub use refusals::Refusals;
 pub use settings::{LoadError, Part, Settings, server_name};
 pub use state::{Fingerprint, Tls};
 pub use stream::Prefixed;
-pub use suites::install_default_provider;
+pub use suites::{install_default_provider, ring_provider};
 pub use verify::{ClientVerifier, verify_server_chain};
 #[doc(hidden)]
 pub use verify::{signed_tls12, signed_tls13};

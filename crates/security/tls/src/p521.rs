@@ -10,7 +10,7 @@ use p521::{
 };
 use rustls::{
     Error, SignatureAlgorithm, SignatureScheme,
-    crypto::{KeyProvider, WebPkiSupportedAlgorithms, ring},
+    crypto::{KeyProvider, WebPkiSupportedAlgorithms},
     sign::{self, Signer, public_key_to_spki},
 };
 use rustls_pki_types::{
@@ -61,7 +61,7 @@ type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 pub fn algorithms() -> WebPkiSupportedAlgorithms {
     // rustls needs `'static` slices, so they are built and leaked once.
     static ALL: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-        let library = ring::default_provider().signature_verification_algorithms;
+        let library = crate::suites::ring_provider().signature_verification_algorithms;
         let mut all: Vec<Algorithm> = library.all.to_vec();
         all.extend([&SHA256 as Algorithm, &SHA384, &SHA512]);
         // Also allow P-521 keys in the other ECDSA schemes, because in TLS 1.2 a scheme does not determine the curve. TLS 1.3 is
@@ -101,7 +101,7 @@ impl KeyProvider for Keys {
 fn load_as(der: PrivateKeyDer<'static>) -> Result<Arc<dyn sign::SigningKey>, Error> {
     match Key::read(&der) {
         Some(key) => Ok(Arc::new(key)),
-        None => ring::default_provider().key_provider.load_private_key(der),
+        None => crate::suites::ring_provider().key_provider.load_private_key(der),
     }
 }
 

@@ -11,19 +11,28 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 
+/// The algorithms of `ring`.
+#[expect(
+    deprecated,
+    reason = "it lacks post-quantum key exchange, and every cipher and curve setting is defined by it"
+)]
+pub fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// The full `ring` provider, extended with P-521.
 pub(crate) fn all() -> CryptoProvider {
     CryptoProvider {
         signature_verification_algorithms: p521::algorithms(),
         key_provider: &p521::Keys,
-        ..ring::default_provider()
+        ..ring_provider()
     }
 }
 
 /// Installs `ring` as the process-wide crypto provider, if none is set. The Kubernetes and cloud clients panic without a provider.
 pub fn install_default_provider() {
     // Installing fails only if a provider is already installed.
-    let _ = ring::default_provider().install_default();
+    let _ = ring_provider().install_default();
 }
 
 fn group(part: &Part, name: &str) -> Result<&'static dyn SupportedKxGroup, LoadError> {

@@ -25,7 +25,9 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Builds a TLS `ClientHello` with the SNI `name`.
 pub fn hello(name: &str) -> Vec<u8> {
-    let config = rustls::ClientConfig::builder()
+    let config = rustls::ClientConfig::builder_with_provider(tls::ring_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_root_certificates(rustls::RootCertStore::empty())
         .with_no_client_auth();
     let name = name.to_owned().try_into().unwrap();

@@ -97,7 +97,7 @@ pub struct Resources {
 
 /// Returns a truncated SHA-256 digest in hex.
 pub(crate) fn digest(bytes: &[u8]) -> Str {
-    Str::new(&format!("{:x}", Sha256::digest(bytes))[..32])
+    types::text::hex(&Sha256::digest(bytes)[..16]).into()
 }
 
 fn cannot_listen(host: &str, port: i64) -> String {

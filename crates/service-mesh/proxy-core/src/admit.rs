@@ -17,7 +17,7 @@ use http::{
 use proxy_plan::{
     EscapedSlashes, FAULT_HEADER, Filter, ForwardCert, ForwardedFor, Http, Normalization, Underscores, XFCC,
 };
-use rand::RngCore;
+use rand::Rng;
 use std::{
     borrow::Cow,
     net::{IpAddr, SocketAddr},
@@ -64,7 +64,7 @@ impl Arrival<'_> {
     ///
     /// # Errors
     /// The request is ambiguous, too large or unsupported, or its path requires a redirect.
-    pub fn admit(&self, parts: Parts, rng: &mut dyn RngCore) -> Result<Admitted, Reply> {
+    pub fn admit(&self, parts: Parts, rng: &mut dyn Rng) -> Result<Admitted, Reply> {
         let mut head = validate(parts)?;
         normalize(&mut head, &self.http.normalize)?;
         self.remove_untrusted(&mut head.headers);
@@ -168,7 +168,7 @@ fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
 }
 
 /// A version 4 UUID.
-fn request_id(rng: &mut dyn RngCore) -> HeaderValue {
+fn request_id(rng: &mut dyn Rng) -> HeaderValue {
     let mut bits = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
     let mut out = *b"xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx";
     for slot in &mut out {

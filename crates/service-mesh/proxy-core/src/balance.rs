@@ -5,7 +5,7 @@
 
 use crate::eject::{self, Ejections, Observation};
 use proxy_plan::{Balancer as Policy, Cluster, Ejection, Ppm, WarmUp, defaults};
-use rand::{Rng as _, RngCore};
+use rand::{Rng, RngExt as _};
 use std::{cmp::Reverse, collections::HashMap, hash::Hasher as _, time::Duration};
 
 /// How often the weights of warming endpoints are raised.
@@ -305,7 +305,7 @@ impl<H: Host> Balancer<H> {
         plan: &Cluster,
         criteria: Criteria<'_>,
         now: Duration,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Option<&H> {
         if now >= self.valid_until || !criteria.avoid.is_empty() {
             self.refresh(plan, now, criteria.avoid);

@@ -16,7 +16,7 @@ use proxy_plan::{
     Authorizer, FAULT_HEADER, Fault, Filter, ForwardCert, Http, Keys, Route, RouteAccess, RouteTable, Status,
     VirtualHost, access::Request,
 };
-use rand::RngCore;
+use rand::Rng;
 use std::{sync::Arc, time::Duration};
 
 /// A filter result to count in metrics.
@@ -38,7 +38,7 @@ pub struct Environment<'a> {
     /// Unix time in seconds.
     pub unix_seconds: &'a dyn Fn() -> u64,
     /// Randomness for fault injection.
-    pub rng: &'a mut dyn RngCore,
+    pub rng: &'a mut dyn Rng,
     /// Returns the current keys of a JWT provider.
     pub keys: &'a dyn Fn(&Keys) -> Option<Arc<KeySet>>,
     /// Records a filter event in the metrics.
@@ -326,12 +326,7 @@ impl<'a> Rules<'a> {
     }
 }
 
-fn inject(
-    fault: Fault,
-    rng: &mut dyn RngCore,
-    count: &dyn Fn(Event),
-    delay: &mut Duration,
-) -> Result<(), Reply> {
+fn inject(fault: Fault, rng: &mut dyn Rng, count: &dyn Fn(Event), delay: &mut Duration) -> Result<(), Reply> {
     if let Some((fixed, _)) = fault.delay.filter(|(_, share)| happens(*share, rng)) {
         count(Event::Delay);
         *delay = delay.saturating_add(fixed);

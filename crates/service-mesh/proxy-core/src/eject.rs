@@ -2,7 +2,7 @@
 
 use crate::happens;
 use proxy_plan::{Ejection, Ppm, defaults};
-use rand::RngCore;
+use rand::Rng;
 use std::time::Duration;
 
 /// The outcome of a connection or request to an endpoint.
@@ -26,7 +26,7 @@ pub struct Streaks {
 
 impl Streaks {
     /// Records the outcome of a request or connection, and returns whether outlier detection should eject the endpoint.
-    pub fn record(&mut self, plan: &Ejection, observation: Observation, rng: &mut dyn RngCore) -> bool {
+    pub fn record(&mut self, plan: &Ejection, observation: Observation, rng: &mut dyn Rng) -> bool {
         let status = match observation {
             Observation::Status(status) => status,
             _ if plan.local_failures.is_none() => 503,

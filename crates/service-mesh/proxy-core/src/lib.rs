@@ -28,9 +28,9 @@ pub mod trace;
 mod testing;
 
 use proxy_plan::Ppm;
-use rand::{Rng as _, RngCore};
+use rand::{Rng, RngExt as _};
 
 /// Returns true with the probability `share`.
-pub fn happens(share: Ppm, rng: &mut dyn RngCore) -> bool {
+pub fn happens(share: Ppm, rng: &mut dyn Rng) -> bool {
     share >= Ppm::ALL || rng.random_range(0..Ppm::ALL.0) < share.0
 }

@@ -3,7 +3,7 @@
 use crate::reply::grpc_status;
 use http::{HeaderMap, StatusCode};
 use proxy_plan::{BackOff, Breakers, Ppm, Retry, RetryOn, defaults};
-use rand::{Rng as _, RngCore};
+use rand::{Rng, RngExt as _};
 use std::time::Duration;
 
 /// The outcome of one attempt.
@@ -54,7 +54,7 @@ pub fn is_retriable(policy: &Retry, outcome: Outcome<'_>) -> bool {
 }
 
 /// Returns the delay after `retries` earlier retries: exponential backoff with full jitter.
-pub fn pause(back_off: Option<BackOff>, default: Duration, retries: u32, rng: &mut dyn RngCore) -> Duration {
+pub fn pause(back_off: Option<BackOff>, default: Duration, retries: u32, rng: &mut dyn Rng) -> Duration {
     let BackOff { base, max } = back_off.unwrap_or_default();
     let base = base.unwrap_or(default);
     let bound = poll::Backoff::new(base, max.unwrap_or(base.saturating_mul(10))).nth(retries);

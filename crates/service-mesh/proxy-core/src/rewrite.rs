@@ -8,14 +8,14 @@ use crate::{
 };
 use http::{HeaderName, HeaderValue, header};
 use proxy_plan::{HashKey, HashPolicy, PathMatch, PathRewrite, Redirect, Share};
-use rand::{Rng as _, RngCore};
+use rand::{Rng, RngExt as _};
 use std::{hash::Hasher as _, net::IpAddr};
 
 const ORIGINAL_PATH: HeaderName = HeaderName::from_static("x-envoy-original-path");
 const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-envoy-original-host");
 
 /// Picks a cluster at random, by weight.
-pub fn draw<'a>(shares: &'a [Share], rng: &mut dyn RngCore) -> Option<&'a Share> {
+pub fn draw<'a>(shares: &'a [Share], rng: &mut dyn Rng) -> Option<&'a Share> {
     let total: u64 = shares.iter().map(|share| u64::from(share.weight)).sum();
     let mut left = rng.random_range(0..total.max(1));
     shares.iter().find(|share| left.checked_sub(share.weight.into()).map(|rest| left = rest).is_none())
@@ -105,7 +105,7 @@ pub fn affinity(
     policies: &[HashPolicy],
     head: &Head,
     client: Option<IpAddr>,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> (Option<u64>, Vec<HeaderValue>) {
     let (mut hasher, mut cookies) = (None::<fnv::FnvHasher>, Vec::new());
     for policy in policies {

@@ -3,7 +3,7 @@
 use crate::{happens, head::text};
 use http::{HeaderMap, HeaderName};
 use proxy_plan::Ppm;
-use rand::RngCore;
+use rand::Rng;
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
@@ -33,7 +33,7 @@ fn parse(header: &str) -> Option<(u128, u64, bool)> {
 
 impl Span {
     /// Continues a request's trace or starts a new trace. Updates `traceparent`, so that the upstream's span is a child of this span.
-    pub fn start(headers: &mut HeaderMap, sampling: Ppm, rng: &mut dyn RngCore) -> Self {
+    pub fn start(headers: &mut HeaderMap, sampling: Ppm, rng: &mut dyn Rng) -> Self {
         let id = rng.next_u64().max(1);
         let span = match parse(text(headers.get(TRACEPARENT))) {
             Some((trace_id, parent, sampled)) => Self { trace_id, id, parent: Some(parent), sampled },

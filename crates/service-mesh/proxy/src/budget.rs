@@ -51,8 +51,8 @@ impl Reserved {
     /// Grows the reservation, unless that would exceed `limit` or the budget.
     pub(crate) fn grow(&mut self, amount: usize, limit: usize) -> bool {
         let within = |used: usize| used.checked_add(amount).filter(|sum| *sum <= self.0.max);
-        let fits = self.1.saturating_add(amount) <= limit
-            && self.0.used.fetch_update(AcqRel, Acquire, within).is_ok();
+        let fits =
+            self.1.saturating_add(amount) <= limit && self.0.used.try_update(AcqRel, Acquire, within).is_ok();
         self.1 += if fits { amount } else { 0 };
         fits
     }

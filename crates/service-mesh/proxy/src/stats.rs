@@ -76,7 +76,7 @@ impl Gauge {
     }
     /// Increments the gauge unless it has reached `limit`.
     pub(crate) fn raise_below(&self, limit: u64) -> bool {
-        self.0.fetch_update(Relaxed, Relaxed, |now| (now < limit).then_some(now + 1)).is_ok()
+        self.0.try_update(Relaxed, Relaxed, |now| (now < limit).then_some(now + 1)).is_ok()
     }
     pub(crate) fn lower(&self) {
         self.0.fetch_sub(1, Relaxed);

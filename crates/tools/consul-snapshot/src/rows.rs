@@ -52,7 +52,7 @@ pub(crate) fn session(record: &Value, out: &mut Output<'_>) -> Result<()> {
         ttl,
         ttl_ns: ttl_ns.try_into().unwrap_or(0),
         node_checks,
-        service_checks: Some(service_checks).filter(|_| !record.get("ServiceChecks").is_nil()),
+        service_checks: (!record.get("ServiceChecks").is_nil()).then_some(service_checks),
         tenancy: record.tenancy()?,
         index: out.index_of(record)?,
         ..Default::default()

@@ -55,7 +55,7 @@ pub(crate) async fn serve(id: &str, tasks: &Tasks) -> Result<Infallible, Error> 
     let listener = ports::listen(instance.host.at(APPLICATION_PORT)).await?;
     let serve =
         |stream| http_endpoint::serve_connection_async(stream, |request| application.respond(request));
-    Ok(server::accept(&listener, serve).await)
+    match server::accept(&listener, serve).await {}
 }
 
 impl Application {

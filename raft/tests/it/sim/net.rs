@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::{Peer, RaftHandle, ServerId, Transport, TransportError};
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use runtime::{BoxFuture, Tasks};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use tokio::{sync::oneshot, time::sleep};
 pub struct Net(Mutex<State>);
 
 struct State {
-    rng: Box<dyn RngCore + Send>,
+    rng: Box<dyn Rng + Send>,
     up: BTreeMap<ServerId, (u64, RaftHandle, Tasks)>,
     cut: BTreeSet<(ServerId, ServerId)>,
     loss: f64,
@@ -35,7 +35,7 @@ pub struct SlowLink {
 }
 
 impl Net {
-    pub fn new(rng: impl RngCore + Send + 'static) -> Arc<Self> {
+    pub fn new(rng: impl Rng + Send + 'static) -> Arc<Self> {
         let state = State {
             rng: Box::new(rng),
             up: BTreeMap::new(),

@@ -12,7 +12,7 @@ use raft::{
     Peer, RaftConfig, RaftHandle, ServerId,
     storage::{Driver, MemFiles, Storage},
 };
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use runtime::{RngSeed, Shutdown, Tasks, TestClock};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    fn crash(&self, at: usize, rng: &mut impl Rng) {
+    fn crash(&self, at: usize, rng: &mut impl RngExt) {
         let mut servers = self.servers.lock();
         let server = &mut servers[at];
         if let Some(handle) = server.handle.take() {
@@ -142,7 +142,7 @@ impl World {
 
     /// Wipes a server's disk and keeps its ID. Skipped while another server is catching up, because acknowledged writes cannot
     /// survive the loss of a majority's disks.
-    fn lose_disk(&self, at: usize, rng: &mut impl Rng) {
+    fn lose_disk(&self, at: usize, rng: &mut impl RngExt) {
         if self.up().len() == self.ids().len() && self.up().iter().all(RaftHandle::is_complete) {
             self.crash(at, rng);
             self.servers.lock()[at].files = MemFiles::new();
@@ -164,7 +164,7 @@ impl World {
     }
 }
 
-async fn client(world: Arc<World>, number: usize, mut rng: impl RngCore, until: Instant) {
+async fn client(world: Arc<World>, number: usize, mut rng: impl Rng, until: Instant) {
     let mut seq = 0;
     while Instant::now() < until {
         sleep(Duration::from_millis(rng.random_range(5..60))).await;
@@ -198,7 +198,7 @@ async fn client(world: Arc<World>, number: usize, mut rng: impl RngCore, until: 
     }
 }
 
-async fn inject_faults(world: &Arc<World>, rng: &mut impl Rng) {
+async fn inject_faults(world: &Arc<World>, rng: &mut impl RngExt) {
     let n = world.ids().len();
     let at = rng.random_range(0..n);
     match rng.random_range(0..14) {

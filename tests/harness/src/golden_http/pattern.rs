@@ -26,7 +26,6 @@ const PLACEHOLDERS: [(&str, &str); 14] = [
 ];
 
 /// Compiles a regular expression literal. This file's tests check that each one is valid.
-#[expect(clippy::unwrap_used, reason = "patterns of this file")]
 fn known(pattern: &str) -> Regex {
     Regex::new(pattern).unwrap()
 }

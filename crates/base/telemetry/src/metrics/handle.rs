@@ -114,7 +114,7 @@ impl Gauge {
     /// Moves it by `delta`.
     pub fn add(&self, delta: f64) {
         if let Some(cell) = &self.0 {
-            let _ = cell.bits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |bits| {
+            let _ = cell.bits.try_update(Ordering::Relaxed, Ordering::Relaxed, |bits| {
                 Some((f64::from_bits(bits) + delta).to_bits())
             });
             cell.set.store(true, Ordering::Relaxed);

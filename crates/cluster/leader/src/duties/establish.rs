@@ -2,7 +2,7 @@
 
 use super::{Duties, Halt, reconcile::Nodes};
 use crate::{authority, claims::Gone};
-use rand::RngCore;
+use rand::Rng;
 use types::{
     RequestError,
     command::Command,
@@ -10,7 +10,7 @@ use types::{
     query::{Query, QueryResult},
 };
 
-impl<R: RngCore> Duties<'_, R> {
+impl<R: Rng> Duties<'_, R> {
     /// Commits a barrier write, then creates what is missing: ACL secrets, autopilot settings, the CA, bootstrap configuration
     /// entries and the servers' nodes.
     pub(crate) async fn establish(&mut self) -> Result<(), Halt> {

@@ -1,7 +1,7 @@
 //! ACL initialization and removal of expired tokens.
 
 use super::{Duties, Halt};
-use rand::RngCore;
+use rand::Rng;
 use std::time::Duration;
 use types::{
     RequestError, SecretToken, Str,
@@ -14,7 +14,7 @@ pub(crate) const TOKENS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of tokens that one pass deletes. It bounds the log entry after a long outage.
 const EXPIRED_MAX: usize = 4096;
 
-impl<R: RngCore> Duties<'_, R> {
+impl<R: Rng> Duties<'_, R> {
     /// Stores the secret that authenticates servers to each other, and the initial tokens. The write is rejected while a server
     /// runs a version without ACLs, and is retried until all are upgraded.
     pub(super) async fn initialize_acls(&mut self) -> Result<(), Halt> {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::report::{ServerFacts, report};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use rpc::report::ServerRole;
 use std::collections::BTreeSet;
 

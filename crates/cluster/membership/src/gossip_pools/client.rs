@@ -13,7 +13,7 @@ use futures_util::{StreamExt as _, stream};
 use gossip_driver::{DriverConfig, GossipHandle, JoinError, MemberEvent, Participation, StartError};
 use parking_lot::Mutex;
 use poll::Backoff;
-use rand::{Rng, seq::SliceRandom as _};
+use rand::{RngExt, seq::SliceRandom as _};
 use runtime::Tasks;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::sync::mpsc;

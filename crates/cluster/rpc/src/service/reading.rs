@@ -217,7 +217,7 @@ impl Service {
         }
         let wait = self.config.wait(options.max_wait);
         let sixteenth = u64::try_from(wait.as_millis() / 16).unwrap_or(0);
-        wait + Duration::from_millis(rand::Rng::random_range(&mut *self.jitter.lock(), 0..=sixteenth))
+        wait + Duration::from_millis(rand::RngExt::random_range(&mut *self.jitter.lock(), 0..=sixteenth))
     }
 
     pub(super) async fn read_local(

@@ -7,7 +7,7 @@ use super::{
 use crate::{CallError, Reader as _, Writer as _};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rand::RngCore as _;
+use rand::Rng as _;
 use runtime::RngSeed;
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{

@@ -3,7 +3,7 @@
 use super::{Agent, Servers, config, start_with};
 use crate::{FileDefinitions, Key, LocalConfig, LocalError, Source};
 use local::PersistedCheckState;
-use rand::Rng as _;
+use rand::RngExt as _;
 use runtime::RngSeed;
 use std::{
     fs,
@@ -66,7 +66,7 @@ fn registered(agent: &Agent) -> (Vec<String>, Vec<String>) {
     )
 }
 
-async fn random_write(agent: &Agent, rng: &mut impl rand::Rng) -> Result<(), LocalError> {
+async fn random_write(agent: &Agent, rng: &mut impl rand::RngExt) -> Result<(), LocalError> {
     let (state, token) = (&agent.state, SecretToken::default());
     let (service, check) = (["a", "b"][rng.random_range(0..2)], ["x", "y"][rng.random_range(0..2)]);
     match rng.random_range(0..8) {

@@ -5,7 +5,7 @@ use crate::{Deps, DnsConfig, DnsServer, Relayed, Sockets, Zone, bind};
 use arc_swap::ArcSwap;
 use dns::{Transport, rcode};
 use parking_lot::Mutex;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::SliceRandom as _};
 use rpc::Reader;
 use runtime::{BoxFuture, Datagram, Listener, Net, RngSeed, Shutdown, Stream, Tasks, TestClock};
 use std::{

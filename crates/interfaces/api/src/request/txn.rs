@@ -78,7 +78,8 @@ fn decode_base64(v: &Json, to: &mut Bytes) -> Result<bool, DecodeError> {
     };
     let bad = |at: usize| DecodeError::Value(format!("illegal base64 data at input byte {at}"));
     let decoded = STANDARD.decode(text.as_str()).map_err(|e| match e {
-        base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => bad(at),
+        base64::DecodeError::InvalidByte(at, _)
+        | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => bad(at),
         base64::DecodeError::InvalidLength(len) => bad(len),
         base64::DecodeError::InvalidPadding => bad(text.len().saturating_sub(1)),
     })?;

@@ -7,7 +7,11 @@ use std::sync::Arc;
 /// The ClientHello that a rustls client sends, with `name` as its SNI.
 fn hello(name: Option<&str>) -> Vec<u8> {
     let roots = rustls::RootCertStore::empty();
-    let mut config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let mut config = rustls::ClientConfig::builder_with_provider(tls::ring_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     config.enable_sni = name.is_some();
     let server = name.unwrap_or("x").to_owned().try_into().unwrap();
     let mut client = rustls::ClientConnection::new(Arc::new(config), server).unwrap();

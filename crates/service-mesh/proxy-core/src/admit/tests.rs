@@ -215,14 +215,15 @@ fn the_first_proxy_replaces_the_forwarding_headers() {
 #[test]
 fn a_request_id_is_a_version_4_uuid_of_all_random_bits() {
     struct Sequence(std::array::IntoIter<u64, 2>);
-    impl RngCore for Sequence {
-        fn next_u64(&mut self) -> u64 {
-            self.0.next().unwrap()
+    impl rand::TryRng for Sequence {
+        type Error = std::convert::Infallible;
+        fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
+            Ok(self.0.next().unwrap())
         }
-        fn next_u32(&mut self) -> u32 {
+        fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
             unreachable!()
         }
-        fn fill_bytes(&mut self, _: &mut [u8]) {
+        fn try_fill_bytes(&mut self, _: &mut [u8]) -> Result<(), Self::Error> {
             unreachable!()
         }
     }

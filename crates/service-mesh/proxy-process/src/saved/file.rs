@@ -65,7 +65,7 @@ impl File {
                 let _removed_by_another = fs::remove_file(path);
             }
         }
-        Ok(Self(directory.join(format!("{:x}.{EXTENSION}", Sha256::digest(proxy)))))
+        Ok(Self(directory.join(format!("{}.{EXTENSION}", types::text::hex(&Sha256::digest(proxy))))))
     }
 
     /// Returns `None` if there is no file, or its certificate has expired. A file that cannot be written is an error, because an earlier

@@ -1,7 +1,7 @@
 //! The relay between in-memory sockets. Time is paused, so a timeout fires exactly when nothing can make progress.
 
 use super::*;
-use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
+use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion, Tls12CipherSuite,
     crypto::{CipherSuiteCommon, CryptoProvider, ring},
@@ -34,7 +34,7 @@ async fn handshake(
     capacity: usize,
     first: Option<&[u8]>,
 ) -> (TlsStream<DuplexStream>, Endpoint) {
-    handshake_with(ring::default_provider(), version, capacity, first).await
+    handshake_with(tls::ring_provider(), version, capacity, first).await
 }
 
 async fn handshake_with(
@@ -238,7 +238,7 @@ async fn the_record_limit_of_tls_1_2_is_not_a_clean_close() {
     };
     let common = CipherSuiteCommon { confidentiality_limit: RECORDS_RESERVED + 3, ..aes.common };
     let suite = SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite { common, ..*aes })));
-    let provider = CryptoProvider { cipher_suites: vec![suite], ..ring::default_provider() };
+    let provider = CryptoProvider { cipher_suites: vec![suite], ..tls::ring_provider() };
     let ((mut client, mut mesh), (local, mut app)) =
         (handshake_with(provider, &TLS12, LARGE, None).await, duplex(LARGE));
     let proxy = async move {

@@ -34,7 +34,7 @@ pub(super) fn provider(params: &TlsParams) -> CryptoProvider {
             params.permits_suite(TLS12_SUITES[at]).then_some(2 + at)
         }
     };
-    let mut provider = ring::default_provider();
+    let mut provider = tls::ring_provider();
     // Use the extended signature algorithms, because a Vault CA root may have a P-521 key.
     provider.signature_verification_algorithms = tls::signature_algorithms();
     provider.cipher_suites.retain(|suite| rank(suite).is_some());

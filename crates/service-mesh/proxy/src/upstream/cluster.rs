@@ -14,7 +14,7 @@ use proxy_core::{
     names::{Placed, place},
 };
 use proxy_plan::{self as plan, Address, Breakers, Discovery, Endpoints, Group, Str};
-use rand::RngCore;
+use rand::Rng;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
@@ -193,7 +193,7 @@ impl Cluster {
         &self,
         criteria: Criteria<'_>,
         now: Duration,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Option<Arc<Host>> {
         self.members.lock().balancer.choose(&self.plan, criteria, now, rng).cloned()
     }
@@ -209,13 +209,7 @@ impl Cluster {
     }
 
     /// Records the outcome of a request or connection to `host` for outlier detection.
-    pub(super) fn observe(
-        &self,
-        common: &Common,
-        host: &Host,
-        observation: Observation,
-        rng: &mut dyn RngCore,
-    ) {
+    pub(super) fn observe(&self, common: &Common, host: &Host, observation: Observation, rng: &mut dyn Rng) {
         if !matches!(observation, Observation::Status(..500)) {
             host.errors.increment();
         }

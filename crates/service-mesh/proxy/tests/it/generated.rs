@@ -3,7 +3,7 @@
 
 use crate::rig::{Rig, TIMEOUT, forwarding};
 use parking_lot::Mutex;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 use serde_json::json;
 use std::sync::Arc;
 use tokio::{
@@ -62,7 +62,7 @@ fn generate(rng: &mut SmallRng) -> Vec<u8> {
     let mut bytes = out.into_bytes();
     for _ in 0..rng.random_range(0..6_u8).saturating_sub(3) {
         let at = rng.random_range(0..bytes.len());
-        bytes.splice(at..=at, b"\r\n \0:;,0\xff\t".choose_multiple(rng, at % 3).copied());
+        bytes.splice(at..=at, b"\r\n \0:;,0\xff\t".sample(rng, at % 3).copied());
     }
     bytes
 }

@@ -175,7 +175,7 @@ async fn a_silent_client_is_closed_after_the_handshake_timeout() {
 #[tokio::test]
 async fn tls_1_2_uses_chacha20_although_the_client_prefers_aes() {
     let pair = Pair::new().await;
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = tls::ring_provider();
     provider
         .cipher_suites
         .sort_by_key(|suite| suite.suite() != CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256);

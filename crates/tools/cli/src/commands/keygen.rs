@@ -2,7 +2,7 @@
 
 use super::{Command, Common, Context, Failure, Outcome};
 use base64::Engine;
-use rand::TryRngCore;
+use rand::TryRng;
 
 pub(super) static COMMAND: Command = Command {
     path: "keygen",
@@ -16,7 +16,7 @@ pub(super) static COMMAND: Command = Command {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     let mut key = [0; 32];
-    rand::rngs::OsRng
+    rand::rngs::SysRng
         .try_fill_bytes(&mut key)
         .map_err(|e| Failure::new(format!("Error reading random data: {e}")))?;
     session.io.say(base64::engine::general_purpose::STANDARD.encode(key));

@@ -7,7 +7,7 @@ use crate::{
 };
 use connect_ca::{AgentCa, AgentCert, Issued, KeyPair, Role, agent_ca, agent_cert};
 use platform::fs::Existing;
-use rand::TryRngCore;
+use rand::TryRng;
 use runtime::{SystemClock, WallClock};
 use std::{fs, io::Write, path::Path};
 
@@ -187,7 +187,7 @@ pub(super) fn key() -> Result<KeyPair, Failure> {
 
 pub(super) fn random<const N: usize>() -> Result<[u8; N], Failure> {
     let mut bytes = [0; N];
-    rand::rngs::OsRng
+    rand::rngs::SysRng
         .try_fill_bytes(&mut bytes)
         .map_err(|e| Failure::new(format!("Error reading random data: {e}")))?;
     Ok(bytes)

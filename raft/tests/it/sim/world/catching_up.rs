@@ -3,7 +3,7 @@
 use super::{CATCH_UP_BYTES, World, recover, set};
 use crate::sim::net::SlowLink;
 use raft::DiskProblem;
-use rand::Rng;
+use rand::RngExt;
 use runtime::RngSeed;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};

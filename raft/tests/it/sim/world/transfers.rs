@@ -2,7 +2,7 @@
 
 use super::{World, recover, set};
 use futures_util::future::join_all;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use runtime::RngSeed;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -1,5 +1,4 @@
 //! Runs the selected tests whose needs the machine meets, and lists the others.
-#![expect(clippy::print_stdout, reason = "this is the report of a run")]
 
 use crate::{ISOLATES, scratch};
 use anyhow::{Context, Result, bail, ensure};

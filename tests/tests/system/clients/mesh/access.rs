@@ -114,7 +114,7 @@ impl Caller {
         let pem = |key: &str| leaf[key].as_str().unwrap_or_default().as_bytes();
         let chain = CertificateDer::pem_slice_iter(pem("CertPEM")).collect::<Result<_, _>>()?;
         let tls =
-            ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
+            harness::tls::client()?.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
         let tls = tls.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(pem("PrivateKeyPEM"))?)?;
         Ok(Self { service, tls: Arc::new(tls) })
     }

@@ -1,7 +1,7 @@
 //! Makes a mesh from a seed. `web` calls `api`, whose router leads to local services, to other sites and through a terminating gateway.
 //! Every part but `web` exists twice, so a healthy path remains after any one fault.
 
-use rand::{Rng as _, SeedableRng as _, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use std::{
@@ -203,10 +203,8 @@ impl Dice {
         let routes: Value = services.iter().map(direct).chain(others).collect();
         let leaves =
             Vec::from_iter(services.iter().filter(|name| !["mix", "backed"].contains(&name.as_str())));
-        let splits: Value = leaves
-            .choose_multiple(&mut self.0, 2)
-            .map(|name| json!({ "Weight": 50, "Service": name }))
-            .collect();
+        let splits: Value =
+            leaves.sample(&mut self.0, 2).map(|name| json!({ "Weight": 50, "Service": name })).collect();
         vec![
             json!({ "Kind": "service-splitter", "Name": "mix", "Splits": splits }),
             json!({ "Kind": "service-router", "Name": "api", "Routes": routes }),
@@ -257,7 +255,7 @@ impl Mesh {
         let mut dice = Dice(ChaCha8Rng::seed_from_u64(seed));
         let count = dice.pick(&[1, 1, 2]);
         let far = Vec::from_iter(
-            [Site::Datacenter, Site::Peer, Site::Partition].choose_multiple(&mut dice.0, count).copied(),
+            [Site::Datacenter, Site::Peer, Site::Partition].sample(&mut dice.0, count).copied(),
         );
         let mut parts = Vec::new();
         for site in [Site::Home].iter().chain(&far).copied() {

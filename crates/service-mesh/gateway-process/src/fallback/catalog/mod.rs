@@ -15,7 +15,7 @@ use crate::{
 use bytes::Bytes;
 use model::{Model, Read, Update};
 use poll::Backoff;
-use rand::Rng;
+use rand::RngExt;
 use runtime::{BoxFuture, RngSeed, Shutdown, Tasks};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -189,7 +189,7 @@ impl Drop for CatalogWatcher {
 }
 
 /// Returns the backoff before attempt `n` (0-based). Half of it is jitter.
-fn pause(n: u32, rng: &mut impl Rng) -> Duration {
+fn pause(n: u32, rng: &mut impl RngExt) -> Duration {
     let full = BACKOFF.nth(n);
     full / 2 + rng.random_range(Duration::ZERO..=full / 2)
 }

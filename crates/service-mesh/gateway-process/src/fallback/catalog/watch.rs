@@ -8,7 +8,7 @@ use super::{
     shapes,
 };
 use poll::{Pace, Poller};
-use rand::Rng;
+use rand::RngExt;
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,

@@ -1,14 +1,14 @@
 //! The JWKS sources of a jwt-provider, tested with Envoy.
 
 use super::*;
-use rustls::{ServerConfig, ServerConnection};
+use rustls::ServerConnection;
 
 /// Serves the JWKS of the provider `okta` with a self-signed certificate for `name`. Returns the port and the certificate.
 fn jwks_server(name: &str) -> Result<(u16, String)> {
     let made = rcgen::generate_simple_self_signed([name.to_owned()])?;
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
     let config = Arc::new(
-        ServerConfig::builder().with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)?,
+        harness::tls::server()?.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)?,
     );
     let serve = move |stream: TcpStream| -> Result<()> {
         let mut tls = StreamOwned::new(ServerConnection::new(config.clone())?, stream);

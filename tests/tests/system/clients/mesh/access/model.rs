@@ -1,7 +1,7 @@
 //! Generates random intentions and requests, and models the decisions that `docs/how-to/intentions.md` prescribes. The model shares no code
 //! with the product.
 
-use rand::{Rng as _, seq::IndexedRandom as _};
+use rand::{RngExt as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng as Random;
 use regex::Regex;
 use serde_json::{Value, json};
@@ -101,7 +101,7 @@ fn permission(random: &mut Random) -> Value {
         http["Header"] = (0..random.random_range(1..3)).map(|_| header(random)).collect();
     }
     if random.random_bool(0.3) {
-        http["Methods"] = METHODS.choose_multiple(random, 2).copied().collect();
+        http["Methods"] = METHODS.sample(random, 2).copied().collect();
     }
     json!({ "Action": pick(random, &ACTIONS), "HTTP": http, "JWT": jwt(random) })
 }
@@ -109,7 +109,7 @@ fn permission(random: &mut Random) -> Value {
 /// A service-intentions entry in the namespace `shop`.
 pub(super) fn entry(random: &mut Random, destination: &str, layer7: bool) -> Value {
     let (all, count) = ([&CALLERS[..], &WILDCARDS].concat(), random.random_range(1..7));
-    let chosen = all.choose_multiple(random, count);
+    let chosen = all.sample(random, count);
     let sources = chosen.map(|[partition, namespace, name]| {
         let name = if random.random_bool(0.2) { name.to_ascii_uppercase() } else { (*name).to_owned() };
         let mut source = json!({ "Partition": partition, "Namespace": namespace, "Name": name });
