@@ -1,6 +1,6 @@
 module conformance
 
-go 1.23.8
+go 1.27.0
 
 require (
 	github.com/armon/go-metrics v0.4.1 // indirect

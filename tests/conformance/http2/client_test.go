@@ -62,9 +62,8 @@ func TestLargeBodies(t *testing.T) {
 	if !bytes.Equal(must(pair, err).Value, value) {
 		t.Error("the value differs")
 	}
-	var refusal api.StatusError
 	_, err = client.KV().Put(&api.KVPair{Key: "large", Value: bytes.Repeat(value, 20)}, nil)
-	if !errors.As(err, &refusal) || refusal.Code != 413 {
+	if refusal, ok := errors.AsType[api.StatusError](err); !ok || refusal.Code != 413 {
 		t.Error(err)
 	}
 }
@@ -91,7 +90,7 @@ func TestExpectContinue(t *testing.T) {
 			must(0, upload.Close())
 		}()
 	}}
-	ctx, cancel := context.WithTimeout(httptrace.WithClientTrace(context.Background(), &trace), deadline)
+	ctx, cancel := context.WithTimeout(httptrace.WithClientTrace(t.Context(), &trace), deadline)
 	defer cancel()
 	context.AfterFunc(ctx, func() { upload.CloseWithError(ctx.Err()) })
 	request := must(http.NewRequestWithContext(ctx, "PUT", "https://"+config.Address+"/v1/kv/expected", body))
@@ -106,7 +105,7 @@ func TestExpectContinue(t *testing.T) {
 func TestStreamsCountAgainstTheLimit(t *testing.T) {
 	must(client.KV().Put(&api.KVPair{Key: "watched"}, nil))
 	_, meta, err := client.KV().Get("watched", nil)
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	options := (&api.QueryOptions{WaitIndex: must(meta, err).LastIndex}).WithContext(ctx)
 	results := make(chan error)
@@ -116,8 +115,8 @@ func TestStreamsCountAgainstTheLimit(t *testing.T) {
 			results <- err
 		}()
 	}
-	var refusal api.StatusError
-	if err := <-results; !errors.As(err, &refusal) || refusal.Code != 429 {
+	err = <-results
+	if refusal, ok := errors.AsType[api.StatusError](err); !ok || refusal.Code != 429 {
 		t.Fatal(err)
 	}
 	cancel()

@@ -1,6 +1,6 @@
 module praetor/tests/kubernetes/conformance
 
-go 1.26.0
+go 1.27.0
 
 require sigs.k8s.io/gateway-api/conformance v1.6.3
 

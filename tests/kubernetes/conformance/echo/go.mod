@@ -1,6 +1,6 @@
 module praetor/tests/kubernetes/conformance/echo
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	istio.io/istio/pkg/test/echo/cmd/client
