@@ -30,16 +30,17 @@ jobs:
       # The tests' Kubernetes node needs cgroup v1, which GitHub's runners do not have.
       PRAETOR_TEST_OPTIONAL: kubernetes
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: { persist-credentials: false }
       - run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install
-      - uses: actions/setup-go@v6
-        with: { go-version: stable, cache-dependency-path: tests/conformance/go.sum }
-      - uses: actions/setup-node@v6
-        with: { node-version: 22 }
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-go@v7
+        with: { go-version: "1.27", cache-dependency-path: tests/conformance/go.sum }
+      - uses: actions/setup-node@v7
+        with: { node-version: 26 }
+      # .ci/tools installs Python with it. The builds of setup-python need the glibc of the runner, not of the container.
+      - uses: mamba-org/setup-micromamba@v3
         with: { init-shell: none, generate-run-shell: false }
       - uses: Swatinem/rust-cache@v2
         with:
@@ -47,5 +48,5 @@ jobs:
           cache-on-failure: true
       - run: .ci/run
       - if: failure()
-        uses: actions/upload-artifact@v5
+        uses: actions/upload-artifact@v7
         with: { name: failed-tests, path: target/failed-tests, if-no-files-found: ignore }
