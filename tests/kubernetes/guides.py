@@ -1,13 +1,16 @@
 """configs/kubernetes/bookshop: the getting-started guides of Istio and App Mesh, with their objects passed through `praetor import`."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import json
 import re
+import shlex
+import sys
+import sysconfig
+import tempfile
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from gateway_suite import install_crds
 from harness import (
@@ -15,6 +18,7 @@ from harness import (
     EXAMPLES,
     LAB,
     TIMEOUT,
+    Cluster,
     Json,
     Release,
     Response,
@@ -29,9 +33,7 @@ from harness import (
 FILES = EXAMPLES / "bookshop"
 NAMESPACE = "bookshop"
 DEPLOYMENTS = ("frontpage-v1", "details-v1", "reviews-v1", "reviews-v2", "reviews-v3", "ratings-v1")
-# The app's image, which the lab builds from Debian's Python.
-IMAGE = "python:3.11-slim"
-PYTHON = ("/usr/bin/python3=/usr/bin/python3", "/usr/lib/python3.11=/usr/lib/python3.11")
+IMAGE = "python:3.15-slim"
 # Consecutive requests that must agree before a routing rule counts as applied.
 SAMPLES = 10
 
@@ -120,6 +122,17 @@ class Shop:
         until(f"{caller} gets {pattern!r} from {url}", probe)
 
 
+def build_image(cluster: Cluster) -> None:
+    """Builds the app's image from this Python. Its files keep their paths, by which it finds its libraries."""
+    python = Path(sys.executable).resolve()
+    library = Path(sysconfig.get_path("stdlib")).resolve()
+    with tempfile.TemporaryDirectory() as directory:
+        launcher = Path(directory, "python3")
+        launcher.write_text(f'#!/bin/sh\nexec {shlex.quote(str(python))} "$@"\n')
+        launcher.chmod(0o755)
+        cluster.run(LAB, "image", IMAGE, launcher, f"{python}={python}", f"{library}={library}")
+
+
 @contextlib.contextmanager
 def bookshop(release: Release, gateway: str, port: int, path: str) -> Iterator[Shop]:
     """Deploys the app, and the pod `outsider`, which has no sidecar."""
@@ -127,7 +140,7 @@ def bookshop(release: Release, gateway: str, port: int, path: str) -> Iterator[S
     install_crds(cluster, "GatewayClass", "Gateway", "HTTPRoute")
     with cluster.namespace(NAMESPACE):
         with step("deploy the bookshop"):
-            cluster.run(LAB, "image", IMAGE, *PYTHON)
+            build_image(cluster)
             cluster.kubectl("create", "configmap", "-n", NAMESPACE, "bookshop", f"--from-file={FILES}/bookshop.py")
             outsider: Json = {
                 "apiVersion": "v1",

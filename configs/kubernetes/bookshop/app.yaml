@@ -35,7 +35,7 @@ spec:
       volumes: [{name: program, configMap: {name: bookshop}}]
       containers:
         - name: app
-          image: python:3.11-slim
+          image: python:3.15-slim
           command: [python3, /app/bookshop.py, frontpage]
           ports: [{name: http, containerPort: 9080}]
           readinessProbe: {httpGet: {path: /health, port: http}}
@@ -70,7 +70,7 @@ spec:
       volumes: [{name: program, configMap: {name: bookshop}}]
       containers:
         - name: app
-          image: python:3.11-slim
+          image: python:3.15-slim
           command: [python3, /app/bookshop.py, details, --port, '9080', '9090']
           ports: [{name: http, containerPort: 9080}, {name: http-status, containerPort: 9090}]
           readinessProbe: {httpGet: {path: /health, port: http}}
@@ -104,7 +104,7 @@ spec:
       volumes: [{name: program, configMap: {name: bookshop}}]
       containers:
         - name: app
-          image: python:3.11-slim
+          image: python:3.15-slim
           command: [python3, /app/bookshop.py, reviews, --version=v1]
           ports: [{name: http, containerPort: 9080}]
           readinessProbe: {httpGet: {path: /health, port: http}}
@@ -124,7 +124,7 @@ spec:
       volumes: [{name: program, configMap: {name: bookshop}}]
       containers:
         - name: app
-          image: python:3.11-slim
+          image: python:3.15-slim
           command: [python3, /app/bookshop.py, reviews, --version=v2]
           ports: [{name: http, containerPort: 9080}]
           readinessProbe: {httpGet: {path: /health, port: http}}
@@ -144,7 +144,7 @@ spec:
       volumes: [{name: program, configMap: {name: bookshop}}]
       containers:
         - name: app
-          image: python:3.11-slim
+          image: python:3.15-slim
           command: [python3, /app/bookshop.py, reviews, --version=v3]
           ports: [{name: http, containerPort: 9080}]
           readinessProbe: {httpGet: {path: /health, port: http}}
@@ -178,7 +178,7 @@ spec:
       volumes: [{name: program, configMap: {name: bookshop}}]
       containers:
         - name: app
-          image: python:3.11-slim
+          image: python:3.15-slim
           command: [python3, /app/bookshop.py, ratings]
           ports: [{name: http, containerPort: 9080}]
           readinessProbe: {httpGet: {path: /health, port: http}}

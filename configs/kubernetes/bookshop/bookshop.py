@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
 """One service of a small bookshop: frontpage calls details and reviews, and reviews v2 and v3 call ratings."""
 
-from __future__ import annotations
-
 import argparse
 import html
 import http.client
