@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
 """Runs fuzz targets under libFuzzer, keeps their minimized corpus and adds the results to README.md."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import gzip

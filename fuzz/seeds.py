@@ -1,7 +1,5 @@
 """Derives seed inputs from recorded formats, examples, the manual and openapi.json, to cover new messages and endpoints."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator

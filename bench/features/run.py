@@ -17,7 +17,7 @@ from h2.connection import H2Connection
 from h2.events import DataReceived
 
 # Pairs of a label and a value with its unit.
-Figures = Iterator[tuple[str, str]]
+type Figures = Iterator[tuple[str, str]]
 
 KEYS = 10_000
 INSTANCES = 1_000

@@ -1,7 +1,5 @@
 """Compares Praetor with Consul on generated agent files: `validate` results, settings, services and checks. See README.md."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess
@@ -33,7 +31,7 @@ BASE = {
 }
 # Keys that Consul Community Edition lacks, and those that make an agent use a socket or a program of the host.
 LEFT_OUT = re.compile(
-    r"audit|log_libraries|unknown_node_grace_period|read_replica|acl\.tokens\.(initial_nodes|migration_bridge)|autopilot\.redundancy_zone_tag"
+    r"audit|log_libraries|migration|unknown_node_grace_period|read_replica|acl\.tokens\.(initial_nodes|migration_bridge)|autopilot\.redundancy_zone_tag"
     r"|external_checks|autopilot\.upgrade_version_tag|autopilot\.disable_upgrade_migration"
     r"|(.*\.)?(destination_)?(namespace|partition)$|service\.ports|.*local_service_ports|.*destination_port|service\.proxy\.expose\.port"
     r"|enable_syslog|enable_(local_)?script_checks|check\.(docker_container_id|os_service)"

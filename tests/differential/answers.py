@@ -1,7 +1,5 @@
 """Normalizes responses so that they can be compared between Consul and Praetor, and between runs."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Generates requests for ACL objects, and tokens with random rules for the requests of other API areas."""
 
-from __future__ import annotations
-
 from area_entries import GATEWAYS
 from steps import AGENTS, KEYS, NODES, SERVICES, Dice, Json, Step, fixed_id, read, write
 

@@ -1,7 +1,5 @@
 """Requests for the services and checks of an agent."""
 
-from __future__ import annotations
-
 from steps import (
     CHECKS,
     SERVICES,

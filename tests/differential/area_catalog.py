@@ -1,7 +1,5 @@
 """Requests for the catalog, health, KV, sessions, transactions and prepared queries."""
 
-from __future__ import annotations
-
 import base64
 
 from steps import (

@@ -1,7 +1,5 @@
 """DNS queries for services, nodes, prepared queries and addresses."""
 
-from __future__ import annotations
-
 from area_catalog import QUERIES, deregister, query_write, register_valid
 from steps import NODES, SERVICES, TAGS, Dice, Step
 

@@ -1,7 +1,5 @@
 """Requests for config entries, discovery chains and intentions."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

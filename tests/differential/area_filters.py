@@ -1,12 +1,10 @@
 """Filter expressions on the listings of the catalog and of health."""
 
-from __future__ import annotations
-
 from area_catalog import register_valid
 from steps import NODES, SERVICES, Dice, Step, read, with_query
 
 # Maps each filter selector to sample values.
-Selectors = dict[str, list[str]]
+type Selectors = dict[str, list[str]]
 
 NODE: Selectors = {
     "Node": NODES,

@@ -1,7 +1,5 @@
 """Code shared by the scripts: flags, isolation and recordings."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import lzma

@@ -1,7 +1,5 @@
 """Runs a Consul or Praetor datacenter with ACLs: one server and one client agent, each on its own loopback address."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Recognizes deliberate differences from Consul that depend on earlier requests, which `known.txt` rules cannot see."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Episodes: the steps generated from a seed for one area. Each starts from an empty state, and ends by reading the state back."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 import area_acl

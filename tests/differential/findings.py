@@ -1,7 +1,5 @@
 """Differences between Consul and Praetor, and the rules in `known.txt` that accept the deliberate ones."""
 
-from __future__ import annotations
-
 import json
 import re
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Checks, without Consul, that a write changes only what its token may write, also across namespaces and partitions. See README.md."""
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile
@@ -78,7 +76,7 @@ class Row(NamedTuple):
     name: str
 
 
-State = dict[Row, Json]
+type State = dict[Row, Json]
 
 
 def rows(agent: Connection) -> Iterator[tuple[Row, Json]]:

@@ -1,7 +1,5 @@
 """Sends the requests of a test episode to a Consul or Praetor datacenter."""
 
-from __future__ import annotations
-
 import json
 import re
 from http import HTTPStatus

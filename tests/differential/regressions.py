@@ -1,7 +1,5 @@
 """Minimized episodes that exposed a bug, and that a few seeds are unlikely to reproduce."""
 
-from __future__ import annotations
-
 from area_acl import ACCESSORS, SECRETS
 from area_catalog import transaction
 from steps import MANAGEMENT_TOKEN, NODE_IDS, Json, Step, read, write

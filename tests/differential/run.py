@@ -1,7 +1,5 @@
 """Sends generated requests to Praetor and compares its responses with Consul's. See README.md."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import tempfile
@@ -24,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 # A seed, its episode, and Consul's responses.
-Case = tuple[int, Episode, "Iterable[Answer]"]
+type Case = tuple[int, Episode, Iterable[Answer]]
 
 
 def answers_of(consul: Datacenter, episode: Episode) -> Iterator[Answer]:

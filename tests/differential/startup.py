@@ -1,7 +1,5 @@
 """Checks that `validate` predicts whether an agent starts, on chosen, generated and mutated files. See README.md."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -6,18 +6,15 @@ Names come from small pools, so that requests collide. A step can refer to state
 - `$I(path)` is the current `ModifyIndex` of what a GET of that path returns.
 """
 
-from __future__ import annotations
-
 import json
 from random import Random
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-Json = Any
-T = TypeVar("T")
+type Json = Any
 
 # The placeholder letter for the IDs that a step creates, by the step's label.
 CREATES = {
@@ -84,13 +81,13 @@ class Dice(Random):
     def chance(self, probability: float) -> bool:
         return self.random() < probability
 
-    def one(self, *options: T) -> T:
+    def one[T](self, *options: T) -> T:
         return self.choice(options)
 
-    def weighted(self, *options: tuple[int, T]) -> T:
+    def weighted[T](self, *options: tuple[int, T]) -> T:
         return self.choices([option for _, option in options], [weight for weight, _ in options])[0]
 
-    def few(self, pool: Sequence[T], most: int = 2) -> list[T]:
+    def few[T](self, pool: Sequence[T], most: int = 2) -> list[T]:
         """Returns a non-empty random subset, in random order."""
         return self.sample(pool, self.randint(1, min(most, len(pool))))
 

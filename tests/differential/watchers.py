@@ -1,7 +1,5 @@
 """Checks, without Consul, that every change to a response raises its index and wakes its blocking query."""
 
-from __future__ import annotations
-
 import re
 import select
 from http import HTTPStatus

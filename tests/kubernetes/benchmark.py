@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
 """Measures the chart's install time, admission latency, registration time and controller memory on a cluster of its own."""
 
-from __future__ import annotations
-
 import argparse
 import base64
 import concurrent.futures

@@ -1,7 +1,5 @@
 """Tests catalog sync from Kubernetes to Praetor and back."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

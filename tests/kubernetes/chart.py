@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
 """Tests what the Helm chart renders and refuses. Needs `helm` on the PATH and no cluster. Arguments select tests by name."""
 
-from __future__ import annotations
-
 import functools
 import json
 import os

@@ -1,7 +1,5 @@
 """The `praetor k8s` commands."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Fault injection for the controller, shared by the scenarios of several modules."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Gateway API: permitted requests from outside the mesh reach a pod through a Gateway, and others do not."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import copy

@@ -3,8 +3,6 @@
 Both are downloaded on first use, which must happen before a lab isolates this process from the network.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import os

@@ -1,7 +1,5 @@
 """Support for scenarios: a cluster, a Helm release in it, the release's HTTP API, and polling."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import functools
@@ -15,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "packaging/chart"
@@ -28,8 +26,7 @@ APP_IMAGE = "busybox:1.35"
 # The deadline of every wait, in seconds.
 TIMEOUT = int(os.environ.get("PRAETOR_TEST_TIMEOUT", "120"))
 
-Json = Any
-T = TypeVar("T")
+type Json = Any
 
 
 class Failure(Exception):
@@ -42,7 +39,7 @@ def expect(condition: object, message: str) -> None:
         raise Failure(message)
 
 
-def until(what: str, probe: Callable[[], T | None], timeout: float = TIMEOUT) -> T:
+def until[T](what: str, probe: Callable[[], T | None], timeout: float = TIMEOUT) -> T:
     """Polls `probe` until it returns a true value, and returns that. A `Failure` or connection error means "not yet"."""
     deadline = time.monotonic() + timeout
     pause = 0.1

@@ -1,7 +1,5 @@
 """Builds the image under test with `cargo xtask image`."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Sidecar injection."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

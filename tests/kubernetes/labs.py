@@ -1,7 +1,5 @@
 """Starts labs (test clusters), and tears them down no matter how this process exits."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

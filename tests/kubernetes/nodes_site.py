@@ -1,7 +1,5 @@
 """A release on three workers with an application, a gateway and callers, for measuring disruption during an operation."""
 
-from __future__ import annotations
-
 import base64
 import collections
 import contextlib

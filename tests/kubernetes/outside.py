@@ -1,7 +1,5 @@
 """Servers, proxies and applications that run on the host, outside Kubernetes."""
 
-from __future__ import annotations
-
 import contextlib
 import http.server
 import subprocess

@@ -1,7 +1,5 @@
 """Tests catalog registration of pods. The pods are bound to a node without a kubelet, so the tests set their status."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

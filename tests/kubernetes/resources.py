@@ -1,7 +1,5 @@
 """Custom resources are synced to config entries, and their status explains any failure."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

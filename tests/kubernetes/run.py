@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
 """Runs the Kubernetes tests on a cluster that it starts and removes, or on the running lab that PRAETOR_TEST_LAB names."""
 
-from __future__ import annotations
-
 import argparse
 import concurrent.futures
 import contextlib
@@ -90,7 +88,7 @@ WITH_GATEWAY_API = {"ca", "gateway_api", "guides", NODES, *CONFORMANCE}
 # The exit status when the host cannot run the lab.
 UNSUPPORTED = 77
 
-Test = tuple[str, Callable[[], None]]
+type Test = tuple[str, Callable[[], None]]
 
 
 def build_images(args: argparse.Namespace, programs: Programs, scratch: Path) -> list[Path]:

@@ -4,8 +4,6 @@ Each pod is a network namespace on a bridge. The server has ACLs and TLS, and th
 With PRAETOR in place of ENVOY, all pods run the built-in proxy.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

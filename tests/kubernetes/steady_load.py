@@ -1,7 +1,5 @@
 """Sends requests at a fixed rate, however long the earlier ones take, and records their results."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """Calls between datacenters, from a pod or from the host: once, under load, and without an intention."""
 
-from __future__ import annotations
-
 import abc
 import collections
 import concurrent.futures

@@ -1,7 +1,5 @@
 """Tests that the chart's snapshot agent makes restorable backups with TLS and ACLs enabled."""
 
-from __future__ import annotations
-
 import contextlib
 import http.server
 import json

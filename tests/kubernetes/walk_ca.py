@@ -1,7 +1,5 @@
 """The agent TLS CA rotates under load without a restart, and events and metrics name the pods that have a problem."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import json

@@ -1,7 +1,5 @@
 """configs/kubernetes/secondary with two clusters: both datacenters run in Kubernetes with ACLs, and call each other."""
 
-from __future__ import annotations
-
 import json
 
 from harness import Cluster, Release, expect, step, until

@@ -1,7 +1,5 @@
 """Tests the CNI plugin: restricted pods use the transparent proxy, and none starts before its traffic is redirected."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

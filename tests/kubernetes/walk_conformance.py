@@ -1,7 +1,5 @@
 """The Gateway API's conformance suite, with the features that the GatewayClass claims, on a release with TLS and ACLs."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

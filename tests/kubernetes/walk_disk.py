@@ -1,7 +1,5 @@
 """A server's volume fills up. `status` reports it, and a restarted controller still applies a deny intention."""
 
-from __future__ import annotations
-
 from harness import EXAMPLES, LAB, Release, expect, step, until
 
 VOLUMES = "/tmp/hostpath_pv"

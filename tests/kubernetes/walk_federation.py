@@ -1,7 +1,5 @@
 """configs/kubernetes/federation: Kubernetes is the primary datacenter, and a server outside federates through its mesh gateway."""
 
-from __future__ import annotations
-
 import json
 
 from harness import EXAMPLES, Json, Release, answers, expect, request, step, until

@@ -1,7 +1,5 @@
 """A release's lifecycle, under Helm and as rendered manifests: no step loses a config entry, a custom resource or a Secret."""
 
-from __future__ import annotations
-
 from harness import CHART, EXAMPLES, TIMEOUT, Json, Release, expect, step, until
 
 VALUES = EXAMPLES / "mesh/values.yaml"

@@ -1,7 +1,5 @@
 """configs/kubernetes/mesh: with TLS and ACLs, `web` calls `api-v1` only when an intention allows it."""
 
-from __future__ import annotations
-
 import dataclasses
 import http.client
 import json

@@ -1,7 +1,5 @@
 """The mesh tests of the Gateway API's conformance suite, on a release with TLS and ACLs that serves the routes of Services."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

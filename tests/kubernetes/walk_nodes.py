@@ -1,7 +1,5 @@
 """Three workers under load are upgraded, drained, lost and rebooted. No write is lost, and no denied call succeeds."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import math
 from pathlib import Path

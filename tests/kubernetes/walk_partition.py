@@ -1,7 +1,5 @@
 """configs/kubernetes/partition: Kubernetes is partition `k8s` of a server outside, and calls a split service in partition `default`."""
 
-from __future__ import annotations
-
 import collections
 import json
 import uuid

@@ -1,7 +1,5 @@
 """configs/kubernetes/peering: Kubernetes, with TLS and ACLs, peers with a server outside in both roles."""
 
-from __future__ import annotations
-
 from harness import EXAMPLES, Release, answers, expect, step, until
 from outside import Outside, outside
 from resources import Space, resource

@@ -1,7 +1,5 @@
 """configs/kubernetes/restart: a rolling restart loses no request, and replacing the servers loses no acknowledged write."""
 
-from __future__ import annotations
-
 import base64
 import collections
 import concurrent.futures

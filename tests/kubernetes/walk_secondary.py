@@ -1,7 +1,5 @@
 """configs/kubernetes/secondary: Kubernetes is a secondary datacenter with ACLs, and mesh traffic flows both ways."""
 
-from __future__ import annotations
-
 import json
 import uuid
 

@@ -1,7 +1,5 @@
 """The tutorial for Kubernetes, followed as it is written."""
 
-from __future__ import annotations
-
 import runpy
 
 from harness import ROOT, Release, execute, expect, step

@@ -1,7 +1,5 @@
 """`helm upgrade` from the chart and image of an earlier release, under load, loses no request, entry, write or Secret."""
 
-from __future__ import annotations
-
 import base64
 import concurrent.futures
 import contextlib

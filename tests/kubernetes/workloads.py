@@ -1,7 +1,5 @@
 """Ordinary workloads in the mesh: StatefulSets, probes, Jobs, shutdown and dual stack."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Intention conditions, dry runs and JWT rules."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

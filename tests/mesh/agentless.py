@@ -1,7 +1,5 @@
 """The public gRPC services of three servers, as proxies without a client agent use them: `agentless.py PRAETOR ENVOY`, as root."""
 
-from __future__ import annotations
-
 import json
 import uuid
 

@@ -1,7 +1,5 @@
 """API gateways, whose listeners, routes and certificates come from separate config entries."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 from typing import TYPE_CHECKING

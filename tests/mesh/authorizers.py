@@ -1,7 +1,5 @@
 """`builtin/ext-authz` behaves the same in Envoy and the built-in proxy, as seen by the client, authorizer and application."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The snapshot agent with ACLs, TLS, a real S3 server and mocks of the other clouds: `backups.py PRAETOR WEED`, as root."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 It prints the tables of `docs/reference/benchmarks.md`, which has the method.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client
@@ -36,7 +34,7 @@ PAUSE = 0.05
 CLIENT_TIMEOUT = 2
 DOWNTIME = 1
 LOSS_SECONDS = 40
-Rows = dict[str, list[str]]
+type Rows = dict[str, list[str]]
 
 
 class Service:

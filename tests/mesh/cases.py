@@ -1,16 +1,13 @@
 """The registry of test cases. Each case is a function that receives its datacenters and raises on failure."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from datacenter import Datacenter, Programs
 
-Body = Callable[..., None]
+type Body = Callable[..., None]
 """The test function of a case."""
 
 DNS_PORT = 8600
@@ -45,11 +42,10 @@ class Case:
                 dc.uses_nothing_deprecated()
 
 
-Written = TypeVar("Written", bound=Body)
 CASES: dict[str, Case] = {}
 
 
-def case(
+def case[Written: Body](
     datacenters: int = 1, more: str = "", *, isolated: bool = False, proxies: str | None = None, envoy: tuple[str, ...] = ()
 ) -> Callable[[Written], Written]:
     """Registers a case, which `tests/system/clients/mesh/cases.rs` must list.

@@ -1,7 +1,5 @@
 """Discovery chains: resolvers, routers and splitters."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from cases import case

@@ -3,8 +3,6 @@
 `PRAETOR_SEED` chooses the run, and `PRAETOR_ROUNDS` makes it longer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os
@@ -33,7 +31,7 @@ PROTOCOLS = ("tcp", "http", "http2")
 """Each protocol is also the name of a service."""
 PATHS = ("sidecars", "ingress gateway", "API gateway", "terminating gateway", "mesh gateway")
 TRANSPARENT_PORT = 15001
-Address = tuple[str, int]
+type Address = tuple[str, int]
 
 
 def system(*command: str) -> None:

@@ -1,7 +1,5 @@
 """A single-server datacenter with real proxies, and assertions about its traffic."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -16,15 +14,14 @@ import time
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, TypeVar
+from typing import IO, TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from typing import Self
 
-Json = Any
+type Json = Any
 """Any JSON value."""
-Seen = TypeVar("Seen")
 
 PATIENCE = float(os.environ.get("PRAETOR_TEST_TIMEOUT", "120"))
 """The deadline of every wait, in seconds."""
@@ -366,7 +363,7 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         files = sorted(self.dir.glob("*.log"))
         return "\n".join(f"== {file.stem}\n{file.read_text(errors='replace')[-4000:]}" for file in files)
 
-    def until(self, what: str, look: Callable[[], Seen], holds: Callable[[Seen], bool]) -> Seen:
+    def until[Seen](self, what: str, look: Callable[[], Seen], holds: Callable[[Seen], bool]) -> Seen:
         """Polls until a condition holds, or fails with the last observation."""
         end = time.monotonic() + PATIENCE
         while True:

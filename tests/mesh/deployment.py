@@ -3,8 +3,6 @@
 A script runs in network, mount and PID namespaces of its own. It has no route out, and its processes end with it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Destination policies, locality and direct destinations."""
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """No request on a kept-alive connection fails while routes, certificates and sidecars are replaced."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Random configuration entries with awkward values. Every address in them is a loopback address."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The built-in proxy fails closed on a setting that it cannot honour, and `connect status` reports the setting."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """API gateways at the edge: access rules, priorities, backends outside the mesh, and limits."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Tokens, client certificates, TLS passthrough and route policies at API gateways."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

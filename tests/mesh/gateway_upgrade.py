@@ -3,8 +3,6 @@
 Each release's gateway runs beside each release's agents. After each restart, every datacenter writes to every other.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

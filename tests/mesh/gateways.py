@@ -1,7 +1,5 @@
 """Tests ingress, terminating and mesh gateways."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from typing import Any

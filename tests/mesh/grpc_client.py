@@ -4,8 +4,6 @@ Messages are dictionaries keyed by Consul's field numbers. Nothing is generated 
 number there fails a test.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import socket

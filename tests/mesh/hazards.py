@@ -3,8 +3,6 @@
 Most checks run at three listeners: a caller's upstream, the callee's public listener and an API gateway.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import socket

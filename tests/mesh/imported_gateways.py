@@ -1,7 +1,5 @@
 """Random Istio gateways, virtual services and policies: the imported gateway must treat each request as a model of Istio does."""
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 import json

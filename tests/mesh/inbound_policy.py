@@ -1,7 +1,5 @@
 """The public listener: rate limits, mTLS per port and named ports."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """The bootstrap's stats tags give the same Envoy metric names and labels as the stats tags of release 0.2.0."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import subprocess

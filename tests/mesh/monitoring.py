@@ -3,8 +3,6 @@
 With `--picture FILE` it takes the README's screenshot instead. `prometheus` and `node` must be on the PATH.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

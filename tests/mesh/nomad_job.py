@@ -4,8 +4,6 @@ The job's service and task log in with their workload identities. Bridge network
 With PRAETOR in place of ENVOY, the job's sidecar is the built-in proxy, started by the image's entry point.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import uuid

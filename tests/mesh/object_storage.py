@@ -3,8 +3,6 @@
 It checks the kind of credentials that a request has, but no signature.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -1,7 +1,5 @@
 """Proxy metrics, traces, access logs, external services and extensions."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

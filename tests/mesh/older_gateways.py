@@ -4,8 +4,6 @@ The gateway is on an old client agent, and then in an old secondary datacenter. 
 `/admin` is restricted in ways that the old release lacks. Its listener `two` has only a plain route.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -3,8 +3,6 @@
 Each kind of sidecar calls each kind, first under the old agent and then under the new one. OLD needs a built-in proxy.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 from pathlib import Path
@@ -12,7 +10,7 @@ from pathlib import Path
 from datacenter import ANY_TTL, Datacenter, Programs, ask, free_port, upstream
 
 ADMIN_DENIED = [{"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}, {"Action": "allow", "HTTP": {"PathPrefix": "/"}}]
-Ports = dict[tuple[str, str], int]
+type Ports = dict[tuple[str, str], int]
 """The upstream's port for each caller and destination."""
 
 

@@ -1,7 +1,5 @@
 """A cluster in its own network namespace, with ACLs on. Other clusters can reach only its mesh gateways."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import http.client
@@ -19,7 +17,6 @@ from datacenter import (
     PATIENCE,
     Answer,
     Json,
-    Seen,
     application,
     ask,
     is_built_in,
@@ -39,7 +36,7 @@ GATEWAY_RULES = {"mesh": 'mesh = "write" peering = "read" agent_prefix "" { poli
 NEW_KEY = "openssl ecparam -name prime256v1 -genkey -noout"
 
 
-def until(what: str, look: Callable[[], Seen], holds: Callable[[Seen], object] = bool) -> Seen:
+def until[Seen](what: str, look: Callable[[], Seen], holds: Callable[[Seen], object] = bool) -> Seen:
     """Polls until the condition holds, or fails with the last observation."""
     deadline = time.monotonic() + 2 * PATIENCE
     while not holds(seen := look()):

@@ -6,8 +6,6 @@ agent those of `west`. A third cluster, `edge`, runs `connect proxy` and `connec
 `PRAETOR_PROXIES` chooses the proxies of `east` and `west` as `run.py --proxies` does; without it, they are `mixed`. Consul always gets Envoy.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import threading

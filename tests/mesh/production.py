@@ -4,8 +4,6 @@ ACLs with default deny, TLS with auto_encrypt, gossip encryption, the operator's
 mesh gateways. Each datacenter has a server and a client, configured by the files in `production/`.
 """
 
-from __future__ import annotations
-
 import json
 import uuid
 from pathlib import Path

@@ -3,8 +3,6 @@
 PROGRAMS is the directory into which `go build -C tests/mesh/conformance -o PROGRAMS/ tool` has built them.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import subprocess

@@ -3,8 +3,6 @@
 It covers the sources of plans, Envoy's command line, the admin API, signals, hot restarts, draining, and the transparent proxy over IPv6.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.server
 import json

@@ -3,8 +3,6 @@
 `PRAETOR_SEED` chooses the run, and `PRAETOR_ROUNDS` makes it longer.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

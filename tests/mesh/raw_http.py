@@ -1,7 +1,5 @@
 """HTTP clients that send exactly the bytes that they are given, valid or not."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

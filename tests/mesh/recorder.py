@@ -1,7 +1,5 @@
 """An HTTP/1.1 application that records exactly what it receives, and misbehaves on request."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading
@@ -12,7 +10,7 @@ from typing import IO, TYPE_CHECKING
 if TYPE_CHECKING:
     import ssl
 
-Fields = list[tuple[str, str]]
+type Fields = list[tuple[str, str]]
 
 OK = b"HTTP/1.1 200 OK\r\n"
 CHUNKED = b"Transfer-Encoding: chunked\r\n"

@@ -3,8 +3,6 @@
 The migration runs the guide's own code blocks. CONSUL may be Praetor too. The last lines of the output are the guide's table.
 """
 
-from __future__ import annotations
-
 import contextlib
 import difflib
 import json

@@ -1,7 +1,5 @@
 """The hosts of the migration rehearsal, and the commands of the guide that run on them."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

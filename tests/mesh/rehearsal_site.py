@@ -1,7 +1,5 @@
 """The Consul datacenter that the rehearsal migrates: `web` calls `api` over HTTP, and `api` calls `db` over TCP."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import uuid

@@ -1,7 +1,5 @@
 """Sends continuous requests during a migration, and measures their outages."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 import struct

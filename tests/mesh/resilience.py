@@ -3,8 +3,6 @@
 Both must match one prediction, so a policy that neither applies fails too. `PRAETOR_SEED` chooses the run, and `PRAETOR_ROUNDS` makes it longer.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -3,8 +3,6 @@
 The instances are native to the mesh, because a sidecar of their own would turn each reset into a 503.
 """
 
-from __future__ import annotations
-
 import queue
 import ssl
 from concurrent.futures import ThreadPoolExecutor
@@ -18,7 +16,6 @@ from datacenter import (
     Answer,
     Datacenter,
     Json,
-    Seen,
     ask,
     free_port,
     upstream,
@@ -96,7 +93,7 @@ class Mesh:
         dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
         self.each("start", self.start)
 
-    def each(self, what: str, action: Callable[[Caller], Seen]) -> dict[str, Seen]:
+    def each[Seen](self, what: str, action: Callable[[Caller], Seen]) -> dict[str, Seen]:
         """Runs `action` for all callers concurrently. The error names every caller for which it failed."""
         with ThreadPoolExecutor(len(self.callers)) as pool:
             runs = {caller.name: pool.submit(action, caller) for caller in self.callers}

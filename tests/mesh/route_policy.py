@@ -1,7 +1,5 @@
 """Faults, mirrors, retries, redirects, rewrites, CORS and fixed responses on routes."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import threading

@@ -4,8 +4,6 @@ A server configures the proxies, or with `--client` a client agent does. With `m
 order, beginning with Envoy.
 """
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Generated HTTP exchanges that either end may abort. A complete message must arrive intact, and a truncated one never as complete."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import queue

@@ -1,7 +1,5 @@
 """Generated HTTP/2 clients with two streams. A fault on one stream must not affect the other."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

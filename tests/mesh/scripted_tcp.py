@@ -1,7 +1,5 @@
 """Generated TCP connection lifecycles. Each end must see what it would see without proxies."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Sidecars: intentions, request handling and extensions."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

@@ -1,7 +1,5 @@
 """The built-in proxy with lost hosts, stalled clients and exhausted descriptors."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import re

@@ -1,7 +1,5 @@
 """OpenTelemetry tracing, turned on by `Tracing` in proxy-defaults."""
 
-from __future__ import annotations
-
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor

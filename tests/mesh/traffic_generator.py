@@ -1,7 +1,5 @@
 """Generates entries and requests from a small vocabulary, so that rules often match. Only loopback addresses are dialed."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from dataclasses import dataclass

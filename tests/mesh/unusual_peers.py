@@ -1,7 +1,5 @@
 """Clients and servers that the proxy's libraries would reject by default, and how the proxy reports rejections."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import ssl

@@ -4,8 +4,6 @@ Throughout, each client agent is queried over HTTP and DNS for the services of b
 query may fail for longer than `GAP_MAX` seconds. It needs the Python packages of `production.py`.
 """
 
-from __future__ import annotations
-
 import shutil
 import threading
 import time

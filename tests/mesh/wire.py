@@ -1,7 +1,5 @@
 """Minimal protobuf and WebAssembly encoding, which the standard library lacks."""
 
-from __future__ import annotations
-
 import io
 from collections import defaultdict
 from typing import Any

@@ -1,7 +1,5 @@
 """Validates the OpenAPI document that an agent serves, generates a client from it, and uses that client."""
 
-from __future__ import annotations
-
 import base64
 import importlib
 import io

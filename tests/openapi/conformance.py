@@ -1,7 +1,5 @@
 """Sends requests to an agent, and validates each response against the OpenAPI document."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The OpenAPI document, and the agent that the checks run against."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any
@@ -9,7 +7,7 @@ from typing import Any
 import requests
 from deployment import TIMEOUT, Deployment, wait_for
 
-Json = Any
+type Json = Any
 ROOT = Path(__file__).resolve().parents[2]
 DOCUMENT = ROOT / "docs/reference/openapi.json"
 

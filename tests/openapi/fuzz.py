@@ -3,8 +3,6 @@
 Generated bodies name addresses for checks, joins, peers and identity providers, so the agent runs without a route out.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import sys

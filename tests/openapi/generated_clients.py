@@ -3,8 +3,6 @@
 Each gets an agent's URL and a key. It locks the key, deletes and restores a config entry, waits for a new value, and prints what it saw.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import requests

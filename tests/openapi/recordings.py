@@ -1,7 +1,5 @@
 """Checks that the responses recorded from Consul in tests/golden conform to the OpenAPI document."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Valid requests for each operation. They fill the agent with data, and reach the responses that generated requests rarely do."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Tests two Linux builds in one datacenter, exchanging data directories and snapshots. The second may run under QEMU."""
 
-from __future__ import annotations
-
 import secured
 import slow_link
 from deployment import isolated, wait_for

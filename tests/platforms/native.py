@@ -3,8 +3,6 @@
 It needs only Python, and uses the default ports on loopback. Its argument is the path of `praetor`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """A datacenter with TLS, gossip encryption and ACLs, and the steps that an agent must pass in it on every platform."""
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """A client agent that reaches its server, and through it a second datacenter, over a slow link."""
 
-from __future__ import annotations
-
 import collections
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """A Windows client agent in a datacenter of Linux servers. It runs within `tests/platforms/wine`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -6,8 +6,6 @@ because the site does not contain that file. It fails if a page is missing from 
 It also makes a dotted key in a table searchable by its last parts, because mdBook's index does not split words at dots.
 """
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re
@@ -24,7 +22,7 @@ ADDED = {"SECURITY.md": ("Security policy", "security-policy.md"), "CHANGELOG.md
 LINK = re.compile(r"```.*?```|`[^`\n]*`|\[(?P<text>[^\]]*)\]\((?![a-z]+:|#)(?P<path>[^)#\s]+)(?P<anchor>#[^)]*)?\)", re.DOTALL)
 DOTTED_KEY = re.compile(r"^\| `(\w+(?:\.\w+)+)`", re.MULTILINE)
 
-Chapter = dict[str, Any]
+type Chapter = dict[str, Any]
 
 
 def chapters(items: list[Any]) -> Iterator[Chapter]:
