@@ -2,5 +2,6 @@
 
 mod federation;
 mod overload;
+mod recorded;
 mod sweep;
 mod upgrade;
