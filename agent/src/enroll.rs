@@ -2,7 +2,7 @@
 
 use crate::{base::Base, connections::Connections, tls_refusals::TlsRefusals};
 use config::settings::NodeSettings;
-use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
+use connect_ca::{Identity, SpiffeId, key_pem, leaf_csr};
 use poll::Backoff;
 use rand::RngExt as _;
 use rpc::{Follower, Pace, Pool, Reader, ServerList, Service, message::Enrolled};
@@ -157,7 +157,7 @@ pub(crate) fn signing_request(
     dns_names: &[Str],
     addresses: &[IpAddr],
 ) -> Result<(SecretToken, Str), String> {
-    let key = KeyPair::generate().map_err(|e| e.to_string())?;
+    let key = connect_ca::generate_key().map_err(|e| e.to_string())?;
     let id = SpiffeId {
         trust_domain: ANY_TRUST_DOMAIN.to_owned(),
         who: identity(node.tenancy.partition(), &node.datacenter, &node.name),

@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_renewal_is_only_for_a_client_agent() {
-        let key = connect_ca::KeyPair::generate().unwrap();
+        let key = connect_ca::generate_key().unwrap();
         for path in ["/ns/default/dc/dc1/svc/web", "/agent/server/dc/dc1", "/gateway/mesh/dc/dc1", ""] {
             let id = connect_ca::SpiffeId::parse(&format!("spiffe://x.consul{path}")).unwrap();
             let csr = connect_ca::leaf_csr(&key, &id, &[], &[]).unwrap();

@@ -221,7 +221,7 @@ fn administrators(root: &Client<'_>) -> Result<()> {
         ensure!(wide.status("GET", path) == 403, "{path}");
     }
 
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let jwt =
         json!({ "Name": "ci", "Type": "jwt", "Config": { "JWTValidationPubKeys": [key.public_key_pem()] } });
     ensure!(inner.put(&format!("/v1/acl/auth-method?{shop}"), &jwt)?["Namespace"] == "shop");

@@ -4,7 +4,7 @@ use super::{Cluster, retry, retry_outage, secrets::Secrets};
 use anyhow::{Context as _, Result, bail, ensure};
 use api_client::Path;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use connect_ca::{AgentCa, AgentCert, CertFacts, KeyPair, Role, agent_ca, agent_cert, verify_chain};
+use connect_ca::{AgentCa, AgentCert, CertFacts, Role, agent_ca, agent_cert, verify_chain};
 use k8s_core::setup::{
     Ca, External, GossipKey, Prepare, SecretKey,
     certificate::{CA_DAYS, Existing, SERVER_DAYS, ServerCert},
@@ -104,7 +104,7 @@ async fn ensure_ca(secrets: &Secrets, ca: &Ca, now: i64) -> Result<()> {
         serial: u128::from_be_bytes(random()?),
         now: now - CLOCK_SKEW,
     };
-    let issued = agent_ca(&KeyPair::generate()?, &wanted)?;
+    let issued = agent_ca(&connect_ca::generate_key()?, &wanted)?;
     // Write the certificate after the key, so that a job interrupted in between regenerates both.
     secrets.write(&ca.key.name, &[(&ca.key.key, issued.key_pem.expose())]).await?;
     secrets.write(&ca.cert.name, &[(&ca.cert.key, &issued.cert_pem)]).await
@@ -134,7 +134,7 @@ async fn ensure_server_cert(secrets: &Secrets, ca: &Ca, wanted: &ServerCert, now
         serial: u128::from_be_bytes(random()?),
         now: now - CLOCK_SKEW,
     };
-    let issued = agent_cert(&KeyPair::generate()?, &ca_pem, &secrets.read(&ca.key).await?, &cert)
+    let issued = agent_cert(&connect_ca::generate_key()?, &ca_pem, &secrets.read(&ca.key).await?, &cert)
         .with_context(|| format!("signing the server certificate with {} and {}", ca.cert, ca.key))?;
     secrets.write(&at.name, &[(&at.key, &issued.cert_pem), ("tls.key", issued.key_pem.expose())]).await
 }

@@ -5,7 +5,7 @@
 
 use anyhow::{Context as _, Result};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyUsagePurpose,
 };
 use rustls::{
@@ -50,13 +50,13 @@ impl Issued {
         let mut ca = params(&[], format!("Praetor webhook CA {now}"))?;
         ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
+        let ca = CertifiedIssuer::self_signed(ca, connect_ca::generate_key()?)?;
 
         let mut leaf = params(names, "Praetor webhook".to_owned())?;
         leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         leaf.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = connect_ca::generate_key()?;
         let previous = previous.filter(|previous| previous.verify(&previous.bundle, names, now).is_ok());
         let previous_ca = previous.and_then(|previous| previous.bundle.split_inclusive(PEM_END).next());
         Ok(Self {

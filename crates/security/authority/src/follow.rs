@@ -70,7 +70,7 @@ pub(crate) fn local_roots(primary: &CaRoots, intermediate_pem: &str, key_id: &st
 mod tests {
     use super::*;
     use connect_ca::{
-        Csr, KeyPair, RootParams, Signer, Signing, default_config, first_ca, intermediate_csr, new_root,
+        Csr, RootParams, Signer, Signing, default_config, first_ca, intermediate_csr, new_root,
         take_intermediate,
     };
     use std::time::Duration;
@@ -96,7 +96,7 @@ mod tests {
     }
 
     fn secondary(primary: &CaRoots, by: &Signer) -> Stored {
-        let key = KeyPair::generate().unwrap();
+        let key = connect_ca::generate_key().unwrap();
         let csr = Csr::parse(&intermediate_csr(&key, "c1", "y").unwrap()).unwrap();
         let signing = Signing { serial: 7, now: NOW, ttl: Duration::from_secs(YEAR.unsigned_abs()) };
         let pem = by.intermediate(&csr, "c1.consul", signing).unwrap();

@@ -1,7 +1,7 @@
 //! Leaf certificates of this agent.
 
 use crate::{ca_server::refused, schedule, unix_s};
-use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
+use connect_ca::{Identity, SpiffeId, key_pem, leaf_csr};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use poll::Backoff;
@@ -300,7 +300,7 @@ impl Leaves {
     ) -> Result<Arc<ServiceLeaf>, RequestError> {
         let (owner, service, hosts) = &entry.name;
         let hosts: Vec<String> = hosts.iter().map(Str::to_string).collect();
-        let key = KeyPair::generate().map_err(refused)?;
+        let key = connect_ca::generate_key().map_err(refused)?;
         let datacenter = &self.deps.datacenter;
         let id = if service.is_empty() {
             let who = Identity::MeshGateway {

@@ -151,7 +151,7 @@ impl PeeringLeaf {
         let name = peering_name(&self.datacenter, &trust_domain);
         let id =
             SpiffeId { trust_domain, who: Identity::Server { datacenter: self.datacenter.folded().into() } };
-        let key = KeyPair::generate()?;
+        let key = connect_ca::generate_key()?;
         let csr = leaf_csr(&key, &id, &[name], &[])?;
         Ok((key, id, csr))
     }

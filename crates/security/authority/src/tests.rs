@@ -5,9 +5,7 @@ use crate::{
 };
 use bytes::Bytes;
 use catalog::{ApplyCtx, ChangeSet, Store};
-use connect_ca::{
-    Csr, KeyPair, RootParams, SpiffeId, default_config, first_ca, leaf_csr, trust_domain, verify_chain,
-};
+use connect_ca::{Csr, RootParams, SpiffeId, default_config, first_ca, leaf_csr, trust_domain, verify_chain};
 use parking_lot::Mutex;
 use rpc::{Authority as _, Consensus, Leadership, ViewHub, message::RaftConfiguration};
 use runtime::{BoxFuture, RngSeed, Shutdown, Tasks, WallClock};
@@ -172,7 +170,7 @@ impl Dc {
     }
 
     async fn sign(&self, dc: &str) -> Result<SignedLeaf, RequestError> {
-        let key = KeyPair::generate().unwrap();
+        let key = connect_ca::generate_key().unwrap();
         let id = SpiffeId::service(&trust_domain(ID), &types::Tenancy::default(), dc, "web");
         self.request(CaRequest::Sign { csr: leaf_csr(&key, &id, &[], &[]).unwrap().into() }).await.map(|a| {
             let CaAnswer::Leaf(leaf) = a else { panic!("{a:?}") };
@@ -277,7 +275,7 @@ async fn leaves_are_signed_with_serial_and_index() {
 #[tokio::test(start_paused = true)]
 async fn invalid_csrs_are_rejected() {
     let dc = Dc::new("dc1", None).await;
-    let key = KeyPair::generate().unwrap();
+    let key = connect_ca::generate_key().unwrap();
     let sign = |uri: &str, names: &[String]| {
         let csr = leaf_csr(&key, &SpiffeId::parse(uri).unwrap(), names, &[]).unwrap();
         dc.request(CaRequest::Sign { csr: csr.into() })

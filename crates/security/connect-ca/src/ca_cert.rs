@@ -214,7 +214,7 @@ fn unexpected(why: &str) -> CaError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{KeyPair, RootParams, Signer, Signing, default_config, leaf_csr, new_root};
+    use crate::{RootParams, Signer, Signing, default_config, leaf_csr, new_root};
     use std::time::Duration;
 
     const NOW: i64 = 1_760_000_000;
@@ -233,7 +233,7 @@ mod tests {
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
             Csr::parse(&leaf_csr(key, &id("web"), &names, addresses).unwrap()).unwrap()
         };
-        let (key, other_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let (key, other_key) = (crate::generate_key().unwrap(), crate::generate_key().unwrap());
         let (ca, other_ca, asked) = (root("a"), root("a"), csr(&key, &["a.example"], &[]));
         let check = |by: &Signer, issued: &Csr, service| {
             let signing = Signing { serial: 0x8001, now: NOW, ttl: Duration::from_secs(3600) };
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn a_provider_cannot_add_to_what_was_requested() {
         use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, SanType};
-        let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let (ca_key, key) = (crate::generate_key().unwrap(), crate::generate_key().unwrap());
         let mut root = CertificateParams::default();
         root.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         let ca = CaCert::read(&root.self_signed(&ca_key).unwrap().pem()).unwrap();

@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn each_issuer_is_a_valid_ca_with_the_right_name() {
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let (root, leaf) = (issue(&key, &ca("root"), "root"), issue(&key, &ca("leaf"), "middle"));
         let (mut no_ca, mut expired) = (ca("middle"), ca("middle"));
         no_ca.is_ca = IsCa::ExplicitNoCa;
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn the_length_of_a_chain_is_limited() {
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let link = |n: u32| issue(&key, &ca(&n.to_string()), &n.saturating_sub(1).to_string());
         let verify =
             |length: u32| verify_chain(&String::from_iter((1..=length).rev().map(link)), [&*link(0)], NOW);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn path_length_constraints_apply() {
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let limited = |name, length, issuer| {
             let mut params = ca(name);
             params.is_ca = IsCa::Ca(BasicConstraints::Constrained(length));
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn the_largest_bundle_of_cas_that_sign_each_other_is_decided() {
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let (root, ring) = (issue(&key, &ca("root"), "root"), issue(&key, &ca("ring"), "ring"));
         assert!(matches!(
             verify_chain(&ring.repeat(CERTS_MAX - 1), [&*root], NOW),

@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn names_may_be_copied_only_if_none_was_rewritten() {
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let csr = |name: &str| Csr::parse(&leaf_csr(&key, &id(), &[name.to_owned()], &[]).unwrap()).unwrap();
         assert!(csr("a_b.example").has_only_names_of(&id()));
         assert!(!csr("a_b.example:443").has_only_names_of(&id()));
@@ -247,7 +247,7 @@ mod tests {
     fn request(sans: Vec<SanType>) -> Result<Csr, CsrError> {
         let mut params = CertificateParams::default();
         params.subject_alt_names = sans;
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let der = params.serialize_request(&key).unwrap();
         Csr::parse(&pem("CERTIFICATE REQUEST", der.der()))
     }
@@ -262,7 +262,7 @@ mod tests {
         let names = (1..NAMES_MAX).map(|n| SanType::DnsName(format!("n{n}").try_into().unwrap()));
         assert_eq!(request(names.chain([uri]).collect()).unwrap().dns_names.len(), NAMES_MAX - 1);
 
-        let text = leaf_csr(&KeyPair::generate().unwrap(), &id(), &[], &[]).unwrap();
+        let text = leaf_csr(&crate::generate_key().unwrap(), &id(), &[], &[]).unwrap();
         let padded = |length: usize| Csr::parse(&format!("{text}{}", "\n".repeat(length - text.len())));
         assert!(padded(65_536).is_ok() && padded(65_537).is_err());
     }
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_changed_request_does_not_fit_its_signature() {
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let text = leaf_csr(&key, &id(), &[], &[]).unwrap();
         let mut der = CertificateSigningRequestDer::from_pem_slice(text.as_bytes()).unwrap().to_vec();
         let at = der.windows(3).position(|w| w == b"web").unwrap();
@@ -300,7 +300,7 @@ mod tests {
             bytes in proptest::collection::vec(any::<u8>(), 0..60),
             text in ".{0,200}",
         ) {
-            let key = KeyPair::generate().unwrap();
+            let key = crate::generate_key().unwrap();
             let good = leaf_csr(&key, &id(), &[], &[]).unwrap();
             let mut der = CertificateSigningRequestDer::from_pem_slice(good.as_bytes()).unwrap().to_vec();
             let at = at.min(der.len());

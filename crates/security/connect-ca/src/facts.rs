@@ -107,7 +107,7 @@ mod tests {
             let mut params =
                 rcgen::CertificateParams::new(Vec::from_iter(names.iter().map(|&name| name.into()))).unwrap();
             params.distinguished_name.push(rcgen::DnType::CommonName, "Common");
-            CertFacts::read(params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der()).unwrap()
+            CertFacts::read(params.self_signed(&crate::generate_key().unwrap()).unwrap().der()).unwrap()
         };
         let named = read(&["A.example", "*.b.example", "10.0.0.1", "::1"]);
         assert_eq!(named.server_names(), ["a.example", "*.b.example"]);

@@ -40,7 +40,7 @@ impl Authority {
 
     /// Creates a temporary, untrusted CA with the DER name `subject` and a new key.
     pub(crate) fn throwaway(subject: Vec<u8>) -> Result<Self, rcgen::Error> {
-        Ok(Self { subject, issuer: Issuer::new(CertificateParams::default(), KeyPair::generate()?) })
+        Ok(Self { subject, issuer: Issuer::new(CertificateParams::default(), crate::generate_key()?) })
     }
 
     /// Whether the issuer of `der` equals this CA's subject byte for byte.

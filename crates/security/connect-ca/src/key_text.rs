@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn keys_survive_being_text() {
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let text = write(&key).unwrap();
         assert!(text.starts_with("-----BEGIN EC PRIVATE KEY-----\n") && text.ends_with("KEY-----\n"));
         assert_eq!(read(&text).unwrap().der_bytes(), key.der_bytes());

@@ -20,6 +20,15 @@ mod root;
 mod sign;
 mod signature;
 mod spiffe;
+
+/// Makes a P-256 key from the system's randomness. `rcgen`'s own default differs between its releases.
+///
+/// # Errors
+/// The system has no randomness.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 #[cfg(test)]
 mod tests;
 mod vault;
@@ -35,7 +44,7 @@ pub use key_text::pem;
 /// Text of a P-256 key, `EC PRIVATE KEY`; `None` for any other kind.
 pub use key_text::write as key_pem;
 pub use provider::{Provider, check_provider};
-/// A private key; `KeyPair::generate()` makes a P-256 one from the system's randomness.
+/// A private key.
 pub use rcgen::KeyPair;
 pub use root::{
     CaError, FirstCa, RootParams, can_make, common_name, external_root, first_ca, needs_new_root, new_key,

@@ -143,7 +143,7 @@ pub fn can_make(kind: KeyKind) -> Result<(), CaError> {
 pub fn new_key(kind: KeyKind) -> Result<KeyPair, CaError> {
     can_make(kind)?;
     match kind {
-        KeyKind { rsa: false, bits: 256 } => Ok(KeyPair::generate()?),
+        KeyKind { rsa: false, bits: 256 } => Ok(crate::generate_key()?),
         KeyKind { rsa: false, bits: 384 } => Ok(KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?),
         KeyKind { bits, .. } => {
             let failed = |why: String| CaError::Config(format!("error configuring provider: {why}"));

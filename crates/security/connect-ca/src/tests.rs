@@ -36,7 +36,7 @@ fn web() -> SpiffeId {
 }
 
 fn leaf(by: &Signer, serial: u64) -> crate::Leaf {
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let csr = Csr::parse(&leaf_csr(&key, &web(), &[], &[]).unwrap()).unwrap();
     by.leaf(&csr, &csr.id, signing(serial)).unwrap()
 }
@@ -88,7 +88,7 @@ fn nothing_outlives_its_authority() {
     let ca = ca();
     let by = signer(&ca);
     let late = Signing { now: by.not_after() - HOUR, ..signing(1) };
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let csr = Csr::parse(&leaf_csr(&key, &web(), &[], &[]).unwrap()).unwrap();
     assert_eq!(by.leaf(&csr, &web(), late).unwrap().not_after, by.not_after());
 }
@@ -97,7 +97,7 @@ fn nothing_outlives_its_authority() {
 fn an_intermediate_signs_for_its_own_datacenter() {
     let ca = ca();
     let by = signer(&ca);
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let csr = Csr::parse(&intermediate_csr(&key, ID, "xyz").unwrap()).unwrap();
     let year = Signing { ttl: Duration::from_secs(8760 * 3600), ..signing(2) };
     let cert_pem = by.intermediate(&csr, DOMAIN, year).unwrap();
@@ -116,7 +116,7 @@ fn an_intermediate_signs_for_its_own_datacenter() {
     verify_chain(&format!("{}{cert_pem}", made.cert_pem), [root], NOW).unwrap();
     assert!(verify_chain(&made.cert_pem, [root], NOW).is_err(), "the middle is missing");
 
-    let other = KeyPair::generate().unwrap();
+    let other = crate::generate_key().unwrap();
     assert!(take_intermediate(&cert_pem, &other, DOMAIN, root, NOW).is_err());
     assert!(take_intermediate(&cert_pem, &key, "other.consul", root, NOW).is_err());
     let foreign = super::tests::ca();
@@ -200,7 +200,7 @@ fn settings_say_whether_the_root_changes() {
 
 /// A typical operator-supplied root: no trust domain, a custom key ID, and a repeated attribute type in its subject.
 fn operator_root(constraint: rcgen::BasicConstraints) -> (String, Signer) {
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(constraint);
     params.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(vec![0xab; 4]);
@@ -218,7 +218,7 @@ fn operator_root(constraint: rcgen::BasicConstraints) -> (String, Signer) {
 #[test]
 fn an_operators_root_signs_intermediates_and_is_cross_signed() {
     let (root, by) = operator_root(rcgen::BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let csr = Csr::parse(&intermediate_csr(&key, ID, "xyz").unwrap()).unwrap();
     let intermediate = by.intermediate(&csr, DOMAIN, signing(2)).unwrap();
     take_intermediate(&intermediate, &key, DOMAIN, &root, NOW).unwrap();

@@ -151,7 +151,7 @@ fn needs_decoding(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use connect_ca::{AgentCa, KeyPair, agent_ca};
+    use connect_ca::{AgentCa, agent_ca};
 
     fn ca(serial: u128) -> String {
         let wanted = AgentCa {
@@ -163,7 +163,7 @@ mod tests {
             serial,
             now: 1_760_000_000,
         };
-        agent_ca(&KeyPair::generate().unwrap(), &wanted).unwrap().cert_pem
+        agent_ca(&connect_ca::generate_key().unwrap(), &wanted).unwrap().cert_pem
     }
 
     #[test]

@@ -3,7 +3,7 @@
 mod lenient;
 
 use crate::{Accepted, Lane, Learned, LoadError, Part, Peer, Refused, Settings, Tls, refusal, server_name};
-use connect_ca::{AgentCa, AgentCert, Issued, KeyPair, Role, agent_ca, agent_cert};
+use connect_ca::{AgentCa, AgentCert, Issued, Role, agent_ca, agent_cert};
 use runtime::{Stream, TestClock};
 use std::{
     io,
@@ -79,7 +79,7 @@ impl Files {
                 serial: 1,
                 now: NOW,
             };
-            let authority = agent_ca(&KeyPair::generate().unwrap(), &wanted).unwrap();
+            let authority = agent_ca(&connect_ca::generate_key().unwrap(), &wanted).unwrap();
             put(dir.path(), ca, &authority);
             for role in [Role::Server, Role::Client, Role::Cli] {
                 let wanted = AgentCert {
@@ -94,7 +94,7 @@ impl Files {
                     now: NOW,
                 };
                 let (ca_pem, ca_key) = (&authority.cert_pem, authority.key_pem.expose());
-                let made = agent_cert(&KeyPair::generate().unwrap(), ca_pem, ca_key, &wanted).unwrap();
+                let made = agent_cert(&connect_ca::generate_key().unwrap(), ca_pem, ca_key, &wanted).unwrap();
                 put(dir.path(), &format!("{ca}-{}", role.label()), &made);
             }
         }
@@ -436,7 +436,7 @@ fn a_certificate_expires_with_the_newest_ca_of_its_issuers_name() {
                 serial: 1,
                 now: NOW,
             };
-            agent_ca(&KeyPair::generate().unwrap(), &wanted).unwrap().cert_pem.to_string()
+            agent_ca(&connect_ca::generate_key().unwrap(), &wanted).unwrap().cert_pem.to_string()
         };
         std::fs::write(files.path("a.pem"), String::from_iter(days.iter().map(ca))).unwrap();
         let own = tls(files.strict("a", "a-server")).own().swap_remove(0);

@@ -167,7 +167,7 @@ fn new_secret() -> SecretToken {
 }
 
 fn new_key() -> Result<KeyPair, Error> {
-    KeyPair::generate().map_err(Error::other("generate a private key"))
+    connect_ca::generate_key().map_err(Error::other("generate a private key"))
 }
 
 fn unix_seconds() -> i64 {

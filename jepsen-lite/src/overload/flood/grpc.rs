@@ -60,7 +60,8 @@ impl Encoded {
                 ("hashicorp.consul.acl.ACLService/Login", request.concat())
             }
             Call::Sign => {
-                let (domain, key) = (trust_domain(stage)?, KeyPair::generate()?);
+                let (domain, key) =
+                    (trust_domain(stage)?, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?);
                 let request = |n| Ok(frame(&field(1, signing_request(&domain, n, &key)?.as_bytes())).into());
                 let versions = (0..IDENTITIES).map(request).collect::<Result<_>>()?;
                 return Ok(Self {

@@ -180,7 +180,8 @@ fn an_api_gateway_lists_its_own_routes_and_no_keys() -> Result<()> {
     let files =
         json!({ "Kind": "file-system-certificate", "Name": "edge", "Certificate": "/c", "PrivateKey": "/k" });
     manage(server, "PUT", "/v1/config", &files)?;
-    let (key, mut params) = (rcgen::KeyPair::generate()?, rcgen::CertificateParams::default());
+    let (key, mut params) =
+        (rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, rcgen::CertificateParams::default());
     params.distinguished_name.push(rcgen::DnType::CommonName, "edge.example");
     let inline = json!({ "Kind": "inline-certificate", "Name": "edge",
         "Certificate": params.self_signed(&key)?.pem(), "PrivateKey": key.serialize_pem() });

@@ -7,7 +7,7 @@ use x509_parser::prelude::*;
 const NOW: i64 = 1_760_000_000;
 
 fn ca() -> (KeyPair, Issued) {
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let ca = AgentCa {
         domain: "consul",
         common_name: "",
@@ -53,7 +53,7 @@ fn a_generated_ca_signs_certificates_for_each_role() {
         (Role::Client, "client.dc1.consul", 1),
         (Role::Cli, "cli.dc1.consul", 0),
     ] {
-        let key = KeyPair::generate().unwrap();
+        let key = crate::generate_key().unwrap();
         let made = agent_cert(&key, &ca.cert_pem, ca.key_pem.expose(), &cert(role)).unwrap();
         let made = der(&made.cert_pem);
         let facts = CertFacts::read(&made).unwrap();
@@ -72,7 +72,7 @@ fn a_generated_ca_signs_certificates_for_each_role() {
 #[test]
 fn further_names_come_first_and_the_node_before_the_role() {
     let (_, ca) = ca();
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let (names, addresses) = (["a.example".to_owned()], ["10.0.0.9".to_owned(), "::1".to_owned()]);
     let wanted = AgentCert { node: "n9", dns_names: &names, addresses: &addresses, ..cert(Role::Server) };
     let made = agent_cert(&key, &ca.cert_pem, ca.key_pem.expose(), &wanted).unwrap();
@@ -88,7 +88,7 @@ fn further_names_come_first_and_the_node_before_the_role() {
 
 #[test]
 fn constraints_and_cluster_are_written() {
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let more = ["example.com".to_owned()];
     let wanted = AgentCa {
         domain: "test",
@@ -115,7 +115,7 @@ fn constraints_and_cluster_are_written() {
 #[test]
 fn invalid_inputs_have_clear_errors() {
     let ((_, ca), (_, other)) = (ca(), ca());
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     let make = |ca_pem: &str, key_pem: &str, wanted: &AgentCert<'_>| {
         agent_cert(&key, ca_pem, key_pem, wanted).unwrap_err().to_string()
     };
@@ -135,6 +135,6 @@ fn invalid_inputs_have_clear_errors() {
 #[test]
 fn a_certificate_may_end_in_the_year_9999() {
     const LAST_DAY: i64 = 253_402_214_400;
-    let key = KeyPair::generate().unwrap();
+    let key = crate::generate_key().unwrap();
     assert_eq!([0, 1].map(|days| base_params(&key, LAST_DAY, days, 1).is_ok()), [true, false]);
 }

@@ -90,7 +90,7 @@ fn reissue(der: &[u8], key: Option<&[u8]>, extensions: bool, sign: impl Fn(&[u8]
 async fn one_self_signed_certificate_serves_as_ca_and_leaf() {
     let files = Files(tempfile::tempdir().unwrap());
     for name in ["a", "b"] {
-        let key = KeyPair::generate().unwrap();
+        let key = connect_ca::generate_key().unwrap();
         files.put(name, authority().self_signed(&key).unwrap().der(), &key.serialize_pem());
     }
     assert_eq!(files.meet(("a", "a"), ("a", "a"), true).await, Ok(()));
@@ -99,7 +99,7 @@ async fn one_self_signed_certificate_serves_as_ca_and_leaf() {
     assert!(files.meet(("a", "b"), ("a", "a"), true).await.is_err());
     let mut old = authority();
     old.not_after = date_time_ymd(2020, 1, 1);
-    let key = KeyPair::generate().unwrap();
+    let key = connect_ca::generate_key().unwrap();
     files.put("old", old.self_signed(&key).unwrap().der(), &key.serialize_pem());
     assert!(files.meet(("old", "old"), ("old", "old"), false).await.unwrap_err().contains("expired"));
 }
@@ -107,8 +107,11 @@ async fn one_self_signed_certificate_serves_as_ca_and_leaf() {
 #[tokio::test]
 async fn certificates_signed_by_the_ca_are_accepted_in_any_form() {
     let files = Files(tempfile::tempdir().unwrap());
-    let (ca_key, other_key, key) =
-        (KeyPair::generate().unwrap(), KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let (ca_key, other_key, key) = (
+        connect_ca::generate_key().unwrap(),
+        connect_ca::generate_key().unwrap(),
+        connect_ca::generate_key().unwrap(),
+    );
     files.put("ca", authority().self_signed(&ca_key).unwrap().der(), "");
     let sign = |key: &KeyPair, tbs: &[u8]| key.sign(tbs).unwrap();
     let ca = Issuer::new(authority(), &ca_key);
@@ -149,7 +152,7 @@ async fn keys_on_p521_sign_and_are_verified() {
     assert!(key.choose_scheme(&[SignatureScheme::ECDSA_NISTP384_SHA384]).is_none());
     let spki = key.public_key().unwrap();
 
-    let ca_key = KeyPair::generate().unwrap();
+    let ca_key = connect_ca::generate_key().unwrap();
     files.put("ca", authority().self_signed(&ca_key).unwrap().der(), "");
     let mut leaf = authority();
     leaf.is_ca = IsCa::NoCa;

@@ -21,12 +21,12 @@ impl Ca {
     fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+        Self(CertifiedIssuer::self_signed(params, connect_ca::generate_key().unwrap()).unwrap())
     }
 
     /// A secret with a new certificate.
     fn issue(&self, name: &str, uris: &[String]) -> Json {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let (mut params, key) = (CertificateParams::default(), connect_ca::generate_key().unwrap());
         params.subject_alt_names =
             uris.iter().map(|uri| SanType::URI(uri.as_str().try_into().unwrap())).collect();
         let pair = json!({ "chain": { "Inline": params.signed_by(&key, &self.0).unwrap().pem() }, "key": { "Inline": key.serialize_pem() } });

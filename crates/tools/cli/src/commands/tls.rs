@@ -182,7 +182,7 @@ pub(super) fn write(path: impl AsRef<Path>, text: &str, mode: u32) -> std::io::R
 }
 
 pub(super) fn key() -> Result<KeyPair, Failure> {
-    KeyPair::generate().map_err(|e| Failure::new(format!("error generating the private key: {e}")))
+    connect_ca::generate_key().map_err(|e| Failure::new(format!("error generating the private key: {e}")))
 }
 
 pub(super) fn random<const N: usize>() -> Result<[u8; N], Failure> {
