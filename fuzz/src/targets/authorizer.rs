@@ -33,7 +33,7 @@ pub(super) fn authorizer_response(input: &[u8]) {
         AuthorizerProtocol::Grpc { authority: None, includes_certificate: false },
     ] {
         let response = CheckResponse {
-            headers: parts[1..].chunks_exact(2).filter_map(field).collect(),
+            headers: parts[1..].as_chunks::<2>().0.iter().filter_map(|pair| field(pair)).collect(),
             body: [&[0], &(parts[0].len() as u32).to_be_bytes()[..], parts[0]].concat().into(),
             trailers: HeaderMap::from_iter([(GRPC_STATUS, 0.into())]),
             ..CheckResponse::default()

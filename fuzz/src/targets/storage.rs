@@ -48,7 +48,7 @@ fn gzip(bytes: &[u8]) -> io::Result<Vec<u8>> {
 /// Corrects the checksum of each block that looks like a tar header.
 fn with_tar_checksums(tar: &[u8]) -> Vec<u8> {
     let mut tar = tar.to_vec();
-    for header in tar.chunks_exact_mut(512).filter(|block| block[257..].starts_with(b"ustar")) {
+    for header in tar.as_chunks_mut::<512>().0.iter_mut().filter(|block| block[257..].starts_with(b"ustar")) {
         header[148..156].fill(b' ');
         let sum: u32 = header.iter().copied().map(u32::from).sum();
         header[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());

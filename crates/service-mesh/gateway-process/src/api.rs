@@ -66,7 +66,7 @@ impl Agent {
     /// Re-registers the gateway whenever the agent loses its registration. Drop this future before [`Self::deregister`].
     pub(crate) async fn keep_registered(&self) -> Infallible {
         if self.plan.registration.is_none() {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         keeper::run(&self.reconnected, async || self.restore().await).await
     }

@@ -152,7 +152,7 @@ impl From<RunError> for Failure {
 }
 
 async fn feed_watchdog(manager: &ServiceManager) -> Infallible {
-    let Some(period) = manager.watchdog() else { return std::future::pending().await };
+    let Some(period) = manager.watchdog() else { std::future::pending().await };
     loop {
         manager.alive();
         tokio::time::sleep(period).await;

@@ -145,7 +145,7 @@ fn owner(release: &str, kind: &Kind, namespace: &str) -> String {
 
 /// Identifies a token without revealing it.
 fn digest(token: &str) -> String {
-    format!("{:.16x}", Sha256::digest(token.trim()))
+    types::text::hex(&Sha256::digest(token.trim())[..8])
 }
 
 impl Resource {

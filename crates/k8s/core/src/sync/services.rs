@@ -232,7 +232,7 @@ fn service_meta(
 }
 
 fn instance_id(name: &str, address: &str) -> String {
-    format!("{name}-{:.12x}", Sha1::digest(format!("{name}-{address}")))
+    format!("{name}-{}", types::text::hex(&Sha1::digest(format!("{name}-{address}"))[..6]))
 }
 
 fn check(origin: &Origin, id: &str, target: &Target<'_>) -> Option<Check> {

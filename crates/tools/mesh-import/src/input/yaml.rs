@@ -75,37 +75,41 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn read(mut self, out: &mut Vec<Node>) -> Result<(), Error> {
-        loop {
-            match self.next()? {
-                (Event::StreamEnd, _) => return Ok(()),
-                (Event::DocumentStart(..), _) => {
-                    let Some(Measured { node, .. }) = self.value(0)? else { continue };
-                    if let Some(line) = self.first_tag.take()
-                        && !is_template(&node)
-                        && !self.budget.is_exhausted()
-                    {
-                        return Err((line, "custom tags are supported only in CloudFormation templates; render the file first".to_owned()));
-                    }
-                    out.push(node);
+        while let Some((event, _)) = self.next()? {
+            if matches!(event, Event::DocumentStart { .. })
+                && let Some(Measured { node, .. }) = self.value(0)?
+            {
+                if let Some(line) = self.first_tag.take()
+                    && !is_template(&node)
+                    && !self.budget.is_exhausted()
+                {
+                    return Err((
+                        line,
+                        "custom tags are supported only in CloudFormation templates; render the file first"
+                            .to_owned(),
+                    ));
                 }
-                _ => {}
+                out.push(node);
             }
         }
+        Ok(())
     }
 
-    fn next(&mut self) -> Result<(Event<'a>, usize), Error> {
+    /// The next event and its line, or `None` at the end of the stream or the budget.
+    fn next(&mut self) -> Result<Option<(Event<'a>, usize)>, Error> {
         loop {
             if self.budget.is_exhausted() {
-                return Ok((Event::StreamEnd, 0));
+                return Ok(None);
             }
             match self.parser.next_event() {
-                Some(Ok((Event::Comment(..), _))) => {}
+                Some(Ok((Event::Comment { .. }, _))) => {}
+                Some(Ok((Event::StreamEnd { .. }, _))) => return Ok(None),
                 Some(Ok((event, span))) => {
                     self.offset = span.start.byte_offset();
-                    return Ok((event, self.lines_before + span.start.line()));
+                    return Ok(Some((event, self.lines_before + span.start.line())));
                 }
                 Some(Err(error)) => return Err((self.lines_before + error.marker().line(), error.info())),
-                None => return Ok((Event::StreamEnd, 0)),
+                None => return Ok(None),
             }
         }
     }
@@ -121,7 +125,7 @@ impl<'a> Reader<'a> {
 
     /// Parses the next value. Returns `None` at the end of the enclosing list or map.
     fn value(&mut self, depth: usize) -> Result<Option<Measured>, Error> {
-        let (event, line) = self.next()?;
+        let Some((event, line)) = self.next()? else { return Ok(None) };
         let too_deep = || Err((line, format!("nested deeper than {DEPTH_MAX} levels")));
         if depth > DEPTH_MAX {
             return too_deep();
@@ -129,7 +133,7 @@ impl<'a> Reader<'a> {
         let function =
             event.tag().filter(|tag| !tag.is_yaml_core_schema()).map(|tag| long_form(tag.suffix()));
         self.first_tag = self.first_tag.or(function.as_ref().map(|_| line));
-        if let Some((text, _)) = event.scalar().or(event.is_node().then_some(("", ScalarStyle::Plain))) {
+        if let Some(text) = event.scalar().map(|(text, _)| text).or(event.is_node().then_some("")) {
             self.budget.spend(Cost::memory(1, NODE_BYTES + text.len()));
         }
         let start = self.offset.zip(style(&event));
@@ -153,7 +157,7 @@ impl<'a> Reader<'a> {
             }))
         };
         let (data, anchor) = match event {
-            Event::Alias(id) => {
+            Event::Alias { anchor_id: id, .. } => {
                 let value = self
                     .anchors
                     .get(&id)
@@ -162,16 +166,18 @@ impl<'a> Reader<'a> {
                 self.copy(value.bytes, line)?;
                 return if depth + value.height > DEPTH_MAX { too_deep() } else { Ok(Some(value)) };
             }
-            Event::Scalar(text, ScalarStyle::Plain, anchor, None)
-                if ["", "~", "null", "Null", "NULL"].contains(&&*text) =>
-            {
-                (Data::Null, anchor)
-            }
-            Event::Scalar(text, _, anchor, _) => {
+            Event::Scalar {
+                value: text,
+                style: ScalarStyle::Plain { .. },
+                anchor_id: anchor,
+                tag: None,
+                ..
+            } if ["", "~", "null", "Null", "NULL"].contains(&&*text) => (Data::Null, anchor),
+            Event::Scalar { value: text, anchor_id: anchor, .. } => {
                 bytes += text.len();
                 (Data::Text(Str::new(text)), anchor)
             }
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 let mut items = Vec::new();
                 while let Some(item) = child(self)? {
                     items.push(item);
@@ -179,7 +185,7 @@ impl<'a> Reader<'a> {
                 }
                 (Data::List(items.into()), anchor)
             }
-            Event::MappingStart(_, anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 let mut members = Vec::new();
                 while let Some(key) = child(self)? {
                     members.extend(child(self)?.map(|value| (key, value)));
@@ -207,11 +213,15 @@ impl<'a> Reader<'a> {
 
 /// The YAML style (block or flow) of the list or map that `event` starts.
 fn style(event: &Event<'_>) -> Option<Style> {
-    let (Event::SequenceStart(notation, ..) | Event::MappingStart(notation, ..)) = event else { return None };
-    Some(match (notation, matches!(event, Event::SequenceStart(..))) {
+    let (Event::SequenceStart { style: notation, .. } | Event::MappingStart { style: notation, .. }) = event
+    else {
+        return None;
+    };
+    Some(match (notation, matches!(event, Event::SequenceStart { .. })) {
         (StructureStyle::Block, true) => Style::BlockList,
         (StructureStyle::Block, false) => Style::BlockMap,
         (StructureStyle::Flow, _) => Style::Flow,
+        _ => return None,
     })
 }
 

@@ -159,7 +159,7 @@ struct Request {
 fn random_request(rng: &mut Rng, plaintext: bool) -> Request {
     let to = rng.pick(&[PODS[0], PODS[0], PODS[0], PODS[3], PODS[4], PODS[6]]);
     Request {
-        from: Some(rng.pick(&PODS)).filter(|_| !plaintext || to == PODS[6] || rng.below(4) > 0),
+        from: (!plaintext || to == PODS[6] || rng.below(4) > 0).then(|| rng.pick(&PODS)),
         to,
         ip: rng.pick(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]),
         port: rng.pick(&[8080, 9090]),
@@ -167,8 +167,8 @@ fn random_request(rng: &mut Rng, plaintext: bool) -> Request {
         method: rng.pick(&["GET", "POST", "PUT"]),
         path: rng.pick(&["/a", "/a/x/c", "/a/x.js", "/b", "/other"]),
         role: rng.pick(&[None, Some("admin"), Some("adviser"), Some("guest")]),
-        token: Some([rng.pick(&ISSUERS), rng.pick(&["ann", "al"]), rng.pick(&["gold", "green"])])
-            .filter(|_| rng.below(3) > 0),
+        token: (rng.below(3) > 0)
+            .then(|| [rng.pick(&ISSUERS), rng.pick(&["ann", "al"]), rng.pick(&["gold", "green"])]),
         unknown: rng.below(2) == 0,
     }
 }
