@@ -7,11 +7,10 @@ use harness::{
     process::{binary, call, clean_command},
     tools::{passes, program, script_with},
 };
-use std::path::Path;
 
 #[test]
 fn the_first_finding_names_the_cause_and_a_restart_raises_no_alarm() -> Result<()> {
-    passes(script_with(Path::new("/usr/bin/python3"), "doctor/run.py")?.arg(binary()?).args(["--count", "2"]))
+    passes(script_with(&program("python3")?, "doctor/run.py")?.arg(binary()?).args(["--count", "2"]))
 }
 
 #[test]

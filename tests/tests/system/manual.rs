@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use harness::process::binary;
-use harness::tools::{client, passes, script_with};
+use harness::tools::{client, passes, program, script_with};
 use std::{ffi::OsString, path::Path};
 
 fn run(script: &str, arguments: &[OsString]) -> Result<()> {
-    let mut command = script_with(Path::new("/usr/bin/python3"), &format!("manual/{script}"))?;
+    let mut command = script_with(&program("python3")?, &format!("manual/{script}"))?;
     passes(command.arg(binary()?).args(arguments))
 }
 
