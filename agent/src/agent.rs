@@ -40,6 +40,7 @@ pub struct Agent {
     pub(crate) peerings: Option<Arc<peering_driver::Peerings>>,
     pub(crate) service: Arc<Service>,
     pub(crate) streams: rpc::Streams,
+    pub(crate) migrating: crate::migrating::Migrating,
     pub(crate) local: LocalState,
     /// Leaf certificates of services.
     pub(crate) leaves: Arc<Leaves>,

@@ -59,6 +59,7 @@ pub(crate) fn start(
         let leadership = consensus.terms(&server.hub, tasks);
         CaRotation::start(authority.clone(), own.clone(), own.clone(), leadership, tasks);
     }
+    requests.migrating.start(base, server, service);
     let hub = server.hub.clone();
     federation::start(
         convert::federation(&config),

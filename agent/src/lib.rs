@@ -30,6 +30,7 @@ pub mod local_commands;
 mod local_state;
 mod logins;
 mod metering;
+mod migrating;
 mod outage;
 mod peering;
 mod pid_file;

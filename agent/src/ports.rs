@@ -3,6 +3,7 @@
 mod access;
 mod membership;
 mod mesh;
+mod migration;
 mod network;
 mod operator;
 mod peering;

@@ -1,6 +1,6 @@
 //! Configuration reload.
 
-use crate::{agent::Agent, convert, local_state, metering, preflight::definitions};
+use crate::{agent::Agent, convert, local_state, metering, migrating, preflight::definitions};
 use config::RuntimeConfig;
 use dns::DnsConfig;
 use membership::tags;
@@ -54,6 +54,8 @@ impl Agent {
             .tls
             .prepare(convert::tls(&new))
             .map_err(|e| format!("Failed reloading tls configuration: {e}"))?;
+        let consul = migrating::prepare(&self.base, self.server.as_ref(), &new)
+            .map_err(|e| format!("Failed reloading {e}"))?;
         self.base.world.logs.set_libraries(new.log.libraries);
         match new.log.level.parse::<telemetry::Level>() {
             Ok(level) => self.base.world.logs.set_level(level),
@@ -69,7 +71,7 @@ impl Agent {
         self.dns.store(Arc::new(DnsConfig { token: self.dns.load().token.clone(), ..dns }));
         self.base.tls.install(material);
         self.service.limits().set(convert::rates(&new));
-        self.service.set_bridge_token(new.acl.tokens.migration_bridge.clone());
+        self.migrating.install(&self.service, &new, consul);
         // `filter_default` is not reloadable.
         self.base.metrics.set_filter(metering::filter(&new.telemetry, old.telemetry.filter_default));
         if let Some(http) = self.http.get() {

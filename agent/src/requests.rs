@@ -1,6 +1,6 @@
 //! The agent's `Reader` and `Writer`, and a server's RPC listener.
 
-use crate::{base::Base, connections::Connections, convert, metering, server::Server};
+use crate::{base::Base, connections::Connections, convert, metering, migrating::Migrating, server::Server};
 use authority::CertificateAuthority;
 use rpc::{Reader, Readiness, Renewals, ServerSide, Service, Sinks, Streams, Writer};
 use runtime::Listener;
@@ -18,6 +18,7 @@ pub(crate) struct Requests {
     pub(crate) authority: Option<Arc<CertificateAuthority>>,
     pub(crate) renewals: Arc<Renewals>,
     pub(crate) readiness: Arc<Readiness>,
+    pub(crate) migrating: Migrating,
 }
 
 impl Requests {
@@ -27,6 +28,7 @@ impl Requests {
         connections: &Connections,
         server: Option<&Server>,
         listener: Option<Box<dyn Listener>>,
+        consul: Option<Arc<migration::Consul>>,
     ) -> Self {
         let (config, clock, seed) = (base.config.load(), &base.world.clock, base.world.seed);
         let authority = server.map(|server| {
@@ -64,7 +66,8 @@ impl Requests {
             limits.measure(&base.metrics);
         }
         service.set_replication_token(base.tokens.replication());
-        service.set_bridge_token(config.acl.tokens.migration_bridge.clone());
+        let migrating = Migrating::default();
+        migrating.install(&service, &config, consul);
         base.tasks.spawn("server health", service.clone().check_servers(base.tasks.shutdown().clone()));
         base.tasks.spawn_cancellable("overload", service.clone().supervise());
         let ports = metering::ports(&service, config.server, &base.metrics);
@@ -94,6 +97,6 @@ impl Requests {
                 federation::follow::follow(dialer.clone(), Arc::new(service.as_server()), &base.tasks);
             }
         }
-        Self { service, streams, query, submit, authority, renewals, readiness }
+        Self { service, streams, query, submit, authority, renewals, readiness, migrating }
     }
 }

@@ -58,7 +58,9 @@ impl Agent {
         let listeners = Listeners::bind(&base).await?;
         let connections = Connections::new(&base)?;
         let server = Server::start(&base, &connections).await?;
-        let requests = Requests::start(&base, &connections, server.as_ref(), listeners.rpc);
+        let consul = crate::migrating::prepare(&base, server.as_ref(), &base.config.load());
+        let consul = consul.map_err(|e| StartError::Setting(e.to_string()))?;
+        let requests = Requests::start(&base, &connections, server.as_ref(), listeners.rpc, consul);
         let (service, readiness) = (requests.service.clone(), requests.readiness.clone());
 
         let settings = convert::membership(&base.config.load(), &base.node_id);
@@ -125,6 +127,7 @@ impl Agent {
             peerings,
             service,
             streams: requests.streams.clone(),
+            migrating: requests.migrating.clone(),
             local,
             leaves,
             strict,

@@ -252,6 +252,7 @@ impl Store {
             | Command::ExpireKeys { .. }
             | Command::RestoreChunk { .. }
             | Command::RestoreCommit { .. }
+            | Command::Migration(_)
             | Command::RestoreAbort
             | Command::CoordinateUpdates(_)
             | Command::PartitionSet(_)

@@ -23,16 +23,13 @@ pub struct Applier {
 
 impl Applier {
     /// Applies a command, with the same result as [`Store::apply`].
-    #[expect(clippy::wildcard_enum_match_arm, reason = "all other commands are applied unchanged")]
     pub fn apply(&mut self, ctx: &ApplyCtx, command: &Command, changes: &mut ChangeSet) -> CommandResponse {
-        let response = match command {
-            Command::RestoreCommit { id, chunks }
-                if self.store.staging.as_ref().is_some_and(|staging| staging.id == *id) =>
-            {
+        let response = match command.committed_restore() {
+            Some((id, _)) if self.store.staging.as_ref().is_some_and(|staging| staging.id == *id) => {
                 self.retired.push(self.store.for_readers());
                 let ctx = self.store.begin_entry(ctx, changes);
                 let loader = std::mem::take(&mut self.loader);
-                let result = self.store.commit_restore(&ctx, id, *chunks, loader, changes);
+                let result = self.store.commit_restore(&ctx, command, loader, changes);
                 result.map_or_else(CommandResponse::Refused, |()| CommandResponse::Ok)
             }
             _ => self.store.apply(ctx, command, changes),

@@ -85,7 +85,7 @@ impl Store {
         let Command::Batch(commands) = command else { return self.run(ctx, command, changes) };
         let one = |command: &Command| {
             // The rest of the batch would apply to a different state.
-            if matches!(command, Command::RestoreCommit { .. }) {
+            if command.committed_restore().is_some() {
                 return CommandResponse::Refused("a batch cannot hold a restore".into());
             }
             self.run(ctx, command, changes)

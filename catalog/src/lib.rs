@@ -32,6 +32,7 @@ mod external;
 mod gateway_vips;
 mod kv_history;
 mod kv_replica;
+mod migration;
 mod namespace_defaults;
 mod owners;
 mod peering;

@@ -107,6 +107,7 @@ impl Store {
             | Command::KvReplica(_)
             | Command::External(_)
             | Command::Primary(_)
+            | Command::Migration(_)
             | Command::CheckStatus(_)
             | Command::ReplicateTenancies(_)
             | Command::EnableGatewayVips

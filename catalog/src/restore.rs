@@ -8,7 +8,7 @@ use crate::{
     store::{Lineage, Store, staging::Staging},
 };
 use bytes::Bytes;
-use types::Str;
+use types::{Str, command::Command};
 
 /// Maximum total size of the staged chunks.
 const BYTES_MAX: u64 = 16 << 30;
@@ -53,15 +53,15 @@ impl Store {
         Ok(())
     }
 
-    /// Replaces the state with the staged snapshot, if the snapshot is valid. `loader` holds the chunks that were already loaded.
+    /// Replaces the state, or the part that Consul has owned, with the staged snapshot, if that is valid. `loader` holds the chunks that were already loaded.
     pub(crate) fn commit_restore(
         &mut self,
         ctx: &ApplyCtx,
-        id: &Str,
-        chunks: u32,
+        command: &Command,
         mut loader: Loader,
         changes: &mut ChangeSet,
     ) -> Result<(), Str> {
+        let (id, chunks) = command.committed_restore().ok_or(Str::new_static(INTERRUPTED))?;
         let staging = self.staging.take_if(|s| s.id == *id).filter(|s| s.chunks.len() == chunks as usize);
         let staging = staging.ok_or(Str::new_static(INTERRUPTED))?;
         // Each chunk is freed once it is loaded, so the new state grows into the memory that the chunks occupied.
@@ -70,7 +70,11 @@ impl Store {
         let log = self.index();
         // New indexes must exceed every index that clients have seen, and every index of a restored row.
         let floor = ctx.index.max(restored.row_index()).max(restored.lineage.floor) + 1;
-        *self = restored;
+        if matches!(command, Command::Migration(_)) {
+            self.take_over(&ApplyCtx { index: floor, ..*ctx }, restored)?;
+        } else {
+            *self = restored;
+        }
         self.staging = None;
         self.lineage = Lineage { offset: floor - log, floor };
         self.applied(log);

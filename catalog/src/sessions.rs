@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 use types::{
-    Str, Tenancy,
+    NodeName, Str, Tenancy,
     error::text::missing_check,
     record::{HealthCheck, RaftIndex, Session, status},
 };
@@ -44,6 +44,21 @@ impl Store {
         }
     }
 
+    /// The stored name of the session's node, if that exists with all of the session's checks, and none of them is critical.
+    pub(crate) fn healthy_node_of(&self, session: &Session) -> Result<NodeName, Str> {
+        let (nodes, node) = (Scope::local(&session.tenancy).of_nodes(), session.node.folded());
+        let row = self.catalog.nodes.get(&nodes).and_then(|t| t.rows.get(&node));
+        let row = row.ok_or_else(|| Str::new_static("Missing node registration"))?;
+        for (owner, id) in depends_on(session) {
+            let check = row.checks.get(&RowKey::new(&owner, id));
+            let check = check.ok_or_else(|| Str::from(missing_check(id)))?;
+            if check.status.as_str() == status::CRITICAL {
+                return Err(Str::from(format!("Check '{id}' is in {} state", status::CRITICAL)));
+            }
+        }
+        Ok(row.node.name.clone())
+    }
+
     /// Stores a new session.
     ///
     /// # Errors
@@ -55,21 +70,12 @@ impl Store {
         changes: &mut ChangeSet,
     ) -> Result<(), Str> {
         let scope = Scope::local(&session.tenancy);
-        let (nodes, node) = (scope.of_nodes(), session.node.folded());
-        let row = self.catalog.nodes.get(&nodes).and_then(|t| t.rows.get(&node));
-        let row = row.ok_or_else(|| Str::new_static("Missing node registration"))?;
-        for (owner, id) in depends_on(session) {
-            let check = row.checks.get(&RowKey::new(&owner, id));
-            let check = check.ok_or_else(|| Str::from(missing_check(id)))?;
-            if check.status.as_str() == status::CRITICAL {
-                return Err(Str::from(format!("Check '{id}' is in {} state", status::CRITICAL)));
-            }
-        }
+        let node = self.healthy_node_of(session)?;
         if self.session_table(&session.tenancy).is_some_and(|t| t.get(&session.id).is_some()) {
             return Err(Str::from(format!("session {:?} exists already", session.id.as_str())));
         }
         let mut session = session.clone();
-        session.node = row.node.name.clone();
+        session.node = node;
         session.index = RaftIndex { create: ctx.index, modify: ctx.index };
         let session = Arc::new(session);
         self.sessions.get_mut(&scope).insert(ctx.index, session.clone(), changes);
@@ -144,7 +150,7 @@ impl Store {
     }
 
     /// Updates the node's `session` checks that track this session's name. Such a check passes while a session of that name exists.
-    fn update_session_checks(
+    pub(crate) fn update_session_checks(
         &mut self,
         ctx: &ApplyCtx,
         session: &Session,

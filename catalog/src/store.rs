@@ -42,6 +42,7 @@ use types::{
     PeerName, Str, Tenancy,
     ca::{CaConfig, CaProviderState, CaRoot},
     kv_replica::ReplicaPrefix,
+    migration::Finish,
 };
 use vips::Vips;
 
@@ -53,6 +54,7 @@ pub struct Store {
     /// The index of each checker's last report, by partition. A partition stays when it loses its checkers.
     pub(crate) checkers: OrdMap<Str, OrdMap<Str, u64>>,
     pub(crate) expected_primary: Option<Str>,
+    pub(crate) finish: Option<Finish>,
     pub(crate) kv: Scoped<KvTable>,
     pub(crate) histories: PrefixMap<Arc<History>>,
     pub(crate) replicas: PrefixMap<ReplicaPrefix>,
@@ -88,6 +90,7 @@ const _: () = {
             catalog,
             checkers,
             expected_primary,
+            finish,
             kv,
             histories,
             replicas,
@@ -112,6 +115,7 @@ const _: () = {
             catalog,
             checkers,
             expected_primary,
+            finish,
             kv,
             histories,
             replicas,

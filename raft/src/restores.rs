@@ -48,7 +48,7 @@ impl Restores {
     pub(crate) fn applied(&self, log: &LogStore, index: u64, command: &Command, is_restoring: bool) {
         if matches!(command, Command::RestoreChunk { .. }) {
             *self.last_chunk.lock() = Some(Instant::now());
-        } else if !matches!(command, Command::RestoreCommit { .. } | Command::RestoreAbort) {
+        } else if command.committed_restore().is_none() && !matches!(command, Command::RestoreAbort) {
             return;
         }
         if !is_restoring && self.purgeable(log, index).is_some() {

@@ -6,10 +6,8 @@ It runs in network and PID namespaces of its own, without a route out.
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import signal
-import socket
 import socketserver
 import subprocess
 import sys
@@ -18,100 +16,10 @@ import threading
 import time
 from pathlib import Path
 
+from finish import forward_and_finish
 from load import measure
-from pair import ADDRESSES, Pair, api, request, wait_for
-
-PORTS = {"web": 9001, "db": 9002}
-OTHER = {"web": "db", "db": "web"}
-
-
-class Greeter(socketserver.BaseRequestHandler):
-    def handle(self) -> None:
-        self.request.sendall(b"hello")
-
-
-def run_host(pair: Pair, host: str, cluster: str) -> None:
-    """Starts the agent, a service of the host's name and its sidecar."""
-    pair.start(host, cluster)
-    port = PORTS[host]
-    proxy = {"Upstreams": [{"DestinationName": OTHER[host], "LocalBindPort": port + 100}]}
-    sidecar = {"Port": port + 200, "Proxy": proxy, "Checks": [{"Name": "runs", "TTL": "1h", "Status": "passing"}]}
-    check = {"CheckID": "up", "TTL": "1h", "Status": "passing"}
-    api(host, "PUT", "agent/service/register", {"Name": host, "Port": port, "Check": check, "Connect": {"SidecarService": sidecar}})
-    program = "consul" if cluster == "old" else "praetor"
-    pair.spawn(f"{host}-sidecar", f"exec {program} connect proxy -sidecar-for {host} -http-addr=http://{ADDRESSES[host]}:8500")
-
-
-def reaches_other(host: str) -> bool:
-    with socket.create_connection(("127.0.0.1", PORTS[host] + 100), 5) as connection:
-        try:
-            return connection.recv(5) == b"hello"
-        except ConnectionResetError:
-            return False
-
-
-def healthy(asked: str, service: str) -> list[str]:
-    return [row["Node"]["Node"] for row in api(asked, "GET", f"health/service/{service}?passing")]
-
-
-def mirrors(server: str) -> set[str]:
-    return {node["Node"] for node in api(server, "GET", "catalog/nodes") if "praetor-mirror-of" in (node["Meta"] or {})}
-
-
-def intend(action: str) -> None:
-    for host, other in OTHER.items():
-        api("old", "PUT", "config", {"Kind": "service-intentions", "Name": host, "Sources": [{"Name": other, "Action": action}]})
-
-
-def findings() -> list[str]:
-    return [one["Kind"] for one in api("new", "GET", "operator/doctor")["Findings"]]
-
-
-def refuses(pair: Pair, why: str) -> None:
-    pair.start_bridge("refused")
-    assert pair.processes.pop("refused").wait(60) == 1 and why in pair.log("refused"), pair.log("refused")
-
-
-def set_up(pair: Pair) -> None:
-    pair.start("old", "old")
-    intend("allow")
-    for host in PORTS:
-        run_host(pair, host, "old")
-    wait_for("db", lambda: healthy("old", "db"))
-    session = api("old", "PUT", "session/create", {"NodeChecks": []})["ID"]
-    api("old", "PUT", "kv/gone", 1)
-    assert "needs this policy" in pair.step("check")
-    pair.step("pair")
-    pair.step("start")
-    pair.start("new", "new")
-    api("new", "PUT", "acl/token", {"SecretID": (token := (pair.root / "bridge.token").read_text().strip()), "Policies": [{"Name": "global-management"}]})
-    refuses(pair, "praetor-migrate/bridge/id is missing")
-    pair.step("restore")
-    refuses(pair, "accepts other writers")
-    pair.configure("new", "new", migration_bridge=token)
-    api("new", "PUT", "agent/reload")
-    api("old", "DELETE", "kv/gone")
-    pair.start_bridge("first")
-    pair.wait_current("first")
-    pair.start_bridge("second")
-    wait_for("standby", lambda: pair.state("second").startswith("Standing by"))
-    wait_for("mirrors", lambda: mirrors("new") == {"old", "web", "db"} and mirrors("old") == {"new"})
-    assert [healthy(server, "consul") for server in ("old", "new")] == [["old"], ["new"]]
-    assert request("new", "GET", "kv/gone")[0] == 404
-    assert request("new", "PUT", f"session/renew/{session}")[0] == 404, "a restored session can be renewed beside Consul's"
-    wait_for("health", lambda: not findings())
-
-
-def move(pair: Pair) -> None:
-    pair.stop("db-sidecar")
-    pair.stop("db", signal.SIGTERM)
-    run_host(pair, "db", "new")
-    wait_for("db in Consul", lambda: "db" in mirrors("old") and healthy("web", "db") == ["db"] and "db" not in mirrors("new"))
-    for host, other in OTHER.items():
-        wait_for(f"a call from {host}", lambda host=host: reaches_other(host))  # type: ignore[misc]
-        assert pair.shell(f"dig +short -p 8600 @{ADDRESSES[host]} {other}.service.consul").strip() == ADDRESSES[other]
-    status = json.loads(pair.shell('praetor migrate status -http-addr="$NEW" -format=json || [ $? = 2 ]'))
-    assert {one["Node"]: one["State"] for one in status["Hosts"]} == {"web": "remaining", "db": "moved", "new": "moved", "old": "remaining"}, status
+from pair import Pair, api, request, wait_for
+from steps import OTHER, PORTS, Greeter, findings, healthy, intend, mirrors, move, reaches_other, run_host, set_up
 
 
 def changes_cross() -> None:
@@ -199,11 +107,14 @@ def deletes_nothing_in_doubt(pair: Pair) -> None:
     assert "delete node web" not in pair.log("second") and "web" in mirrors("new") and api("new", "GET", "kv/setting?raw") == 1
 
 
-def run(pair: Pair, nodes: int) -> None:
+def run(pair: Pair, nodes: int, keys: int | None) -> None:
     for port in PORTS.values():
         threading.Thread(target=socketserver.TCPServer(("127.0.0.1", port), Greeter).serve_forever, daemon=True).start()
     set_up(pair)
     move(pair)
+    if keys is not None:
+        forward_and_finish(pair, keys)
+        return
     if nodes:
         for bridge in ("second", "first"):
             pair.stop(bridge, signal.SIGTERM)
@@ -222,6 +133,7 @@ def main() -> int:
     parser.add_argument("praetor", type=Path)
     parser.add_argument("consul", type=Path)
     parser.add_argument("--measure", type=int, default=0, metavar="NODES", help="measure the bridge with this many nodes of 10 instances")
+    parser.add_argument("--finish", type=int, metavar="KEYS", help="forward to a Consul with this many keys, finish, and print the pause")
     args = parser.parse_args()
     if os.getpid() != 1:
         unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
@@ -230,7 +142,7 @@ def main() -> int:
     root = Path(os.environ["BRIDGE_ROOT"])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     try:
-        run(Pair(args.praetor.resolve(), args.consul.resolve(), root, args.measure), args.measure)
+        run(Pair(args.praetor.resolve(), args.consul.resolve(), root, args.measure), args.measure, args.finish)
     except (RuntimeError, AssertionError, subprocess.TimeoutExpired):
         for log in sorted(root.glob("*.log")):
             print(f"== {log.name}\n{log.read_text(errors='replace')[-1000:]}")

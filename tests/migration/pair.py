@@ -81,7 +81,7 @@ class Pair:
 
     def step(self, name: str) -> str:
         """Runs a block of the guide."""
-        return self.shell(STEPS[name].replace("/etc/praetor.d", "."))
+        return self.shell(STEPS[name].replace("/etc/praetor.d", ".").replace("/etc/consul.d", "old.d"))
 
     def spawn(self, name: str, script: str) -> None:
         with (self.root / f"{name}.log").open("wb") as log:
@@ -122,7 +122,8 @@ class Pair:
         self.resume(host, cluster)
 
     def resume(self, host: str, cluster: str) -> None:
-        self.spawn(host, f"exec {'consul' if cluster == 'old' else 'praetor'} agent -config-file={host}.json")
+        (self.root / f"{host}.d").mkdir(exist_ok=True)
+        self.spawn(host, f"exec {'consul' if cluster == 'old' else 'praetor'} agent -config-file={host}.json -config-dir={host}.d")
         wait_for(f"CA on {host}", lambda: api(host, "GET", "connect/ca/roots")["Roots"] and api(host, "GET", "acl/token/self"))
 
     def start_bridge(self, name: str) -> None:

@@ -157,6 +157,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("outbound", &["types", "runtime", "tls"]),
     ("checks", &["types", "api", "disk", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
     ("federation", &["types", "faults", "rpc", "runtime", "tls"]),
+    ("migration", &["types", "api", "api-client", "catalog", "rpc", "runtime"]),
     ("leader", &["types", "connect-ca", "faults", "rpc", "runtime", "telemetry", "api"]),
     (
         "membership",
@@ -270,6 +271,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "outbound",
             "runtime",
             "telemetry",
+            "tls",
         ],
     ),
     ("peering-driver", &["types", "catalog", "grpc", "peering", "rpc", "runtime", "telemetry", "tls"]),

@@ -155,7 +155,9 @@ fn of_bridge(agent: &Agent, store: &Store) -> Vec<Finding> {
         let all = read(store, &Query::Sessions { tenancy: Tenancy::default() });
         matches!(all, QueryResult::Sessions(all) if all.iter().any(|session| session.name == api::bridge::HEARTBEAT))
     };
-    let is_failing = !agent.base.config.load().acl.tokens.migration_bridge.is_empty() && !is_current();
+    let is_failing = !agent.base.config.load().acl.tokens.migration_bridge.is_empty()
+        && store.finish() != Some(&types::migration::Finish::Done)
+        && !is_current();
     let evidence = "No bridge has renewed its session, which it does only while it is current.";
     Vec::from_iter(is_failing.then(|| Finding::new(Kind::BridgeFailing, "", evidence)))
 }

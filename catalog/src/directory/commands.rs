@@ -16,6 +16,7 @@ use types::{
     command::{Command, CommandResponse, EntryChange},
     entry::EntryKey,
     format::Rules,
+    migration::{Finish, MigrationCommand},
 };
 
 impl Store {
@@ -140,8 +141,14 @@ impl Store {
                 answer(self.tenancies.delete_namespace(index, partition, name, &held, changes))
             }
             Command::RestoreChunk { id, at, data } => answer(self.stage(id, *at, data)),
-            Command::RestoreCommit { id, chunks } => {
-                answer(self.commit_restore(ctx, id, *chunks, Loader::default(), changes))
+            Command::RestoreCommit { .. } | Command::Migration(MigrationCommand::TakeOver { .. }) => {
+                answer(self.commit_restore(ctx, command, Loader::default(), changes))
+            }
+            Command::Migration(MigrationCommand::Begin { allow_loss }) => {
+                answer(self.set_finish(Finish::Running { allow_loss: *allow_loss }))
+            }
+            Command::Migration(MigrationCommand::Fail(why)) => {
+                answer(self.set_finish(Finish::Failed(why.clone())))
             }
             Command::RestoreAbort => {
                 self.staging = None;

@@ -47,6 +47,7 @@ impl Store {
         if let Some(domain) = &self.expected_primary {
             parts.head(Record::ExpectedPrimary(domain.clone()));
         }
+        self.finish.iter().for_each(|finish| parts.head(Record::MigrationFinish(finish.clone())));
         self.staging.iter().for_each(|staging| staging.save(parts));
     }
 
@@ -111,6 +112,7 @@ impl Store {
             Record::Checkers { partition, heartbeats } => {
                 self.checkers.insert(partition, heartbeats.into_iter().collect());
             }
+            Record::MigrationFinish(finish) => self.finish = Some(finish),
             Record::ExpectedPrimary(domain) => self.expected_primary = Some(domain),
             Record::ReplicaPrefix(row) => {
                 self.replicas.0.insert((row.tenancy.clone(), row.prefix.clone()), row);

@@ -57,6 +57,7 @@ impl Record {
             Self::ReplicaPrefix(_) => "KVSReplicaPrefix",
             Self::Checkers { .. } => "ExternalCheckers",
             Self::ExpectedPrimary(_) => "ExpectedPrimary",
+            Self::MigrationFinish(_) => "Migration",
             // Indexes of tables and names, and what frames the rest.
             Self::Start { .. }
             | Self::NodeTable { .. }
@@ -269,6 +270,8 @@ pub(crate) enum Record {
     ReplicaPrefix(ReplicaPrefix),
     /// Needs format 6.
     ExpectedPrimary(Str),
+    /// Needs format 6.
+    MigrationFinish(types::migration::Finish),
 }
 
 /// ACL state that belongs to no row.

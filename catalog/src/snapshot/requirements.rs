@@ -16,6 +16,7 @@ impl Store {
             (self.replicas.0.len(), types::kv_replica::FORMAT),
             (self.checkers.len(), types::external::FORMAT),
             (self.expected_primary.iter().len(), types::primary::FORMAT),
+            (self.finish.iter().len(), types::migration::FORMAT),
         ];
         features.into_iter().filter(|(rows, _)| *rows > 0).map(|(_, format)| format).fold(FIRST, u8::max)
     }

@@ -64,7 +64,7 @@ pub(super) fn released_format(record: &Record) -> u8 {
         | Record::KvUndo { .. }
         | Record::ReplicaPrefix(_)
         | Record::Checkers { .. } => 5,
-        Record::ExpectedPrimary(_) => 6,
+        Record::ExpectedPrimary(_) | Record::MigrationFinish(_) => 6,
         Record::Start { .. }
         | Record::NodeTable { .. }
         | Record::ServiceTable { .. }

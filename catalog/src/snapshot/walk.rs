@@ -52,6 +52,7 @@ impl Seen<'_> {
             | Record::ReplicaPrefix(_)
             | Record::Checkers { .. }
             | Record::ExpectedPrimary(_)
+            | Record::MigrationFinish(_)
             | Record::Tombstone { .. }
             | Record::Autopilot(_)
             | Record::End { .. }

@@ -7,7 +7,9 @@ use proptest::prelude::*;
 use types::{
     Tenancy,
     command::{Command, CommandResponse, KvOp},
+    migration::{MIRROR_KEY, MIRRORED_HEALTH, MigrationCommand},
     query::{Query, QueryResult},
+    record::Session,
 };
 
 fn set(w: &mut World, key: &str, value: &str) {
@@ -235,4 +237,62 @@ fn a_loaded_chunk_is_released_at_once() {
         assert_eq!(applier.apply(&ctx, &command, &mut ChangeSet::new()), CommandResponse::Ok);
     }
     assert!(applier.is_restoring() && saved[1..].iter().all(Bytes::is_unique));
+}
+
+/// A node with an agent, or the mirror of one.
+fn host(name: &str, id: u32, is_mirror: bool, status: &str) -> types::command::Register {
+    let mut host =
+        checked(node(name, id), check(if is_mirror { MIRRORED_HEALTH } else { "serfHealth" }, "", status));
+    host.node_meta = is_mirror.then(|| [(MIRROR_KEY.into(), "x".into())].into_iter().collect());
+    host
+}
+
+#[test]
+fn a_take_over_keeps_the_locks_of_healthy_hosts_and_happens_once() {
+    let (mut consul, mut w) = (World::default(), World::default());
+    for (id, name, here) in [(1, "alive", "passing"), (2, "dead", "critical")] {
+        consul.ok(host(name, id, true, "passing"));
+        w.ok(host(name, id, false, here));
+        let session = Session {
+            id: name.into(),
+            node: name.into(),
+            node_checks: vec![MIRRORED_HEALTH.into()],
+            ..Session::default()
+        };
+        consul.apply(Command::SessionCreate(Box::new(session)));
+        consul.kv(KvOp::Lock { key: name.into(), value: Bytes::new(), flags: 0, session: name.into() });
+    }
+    consul.ok(host("server", 3, false, "passing"));
+    w.ok(host("server", 3, true, "passing"));
+    consul.ok(with(node("outside", 4), service("db")));
+    set(&mut w, "copied", "old");
+    let saved = snapshot_chunks(&consul.store);
+    let take_over = |w: &mut World| {
+        stage(w, "r", &saved);
+        w.apply(Command::Migration(MigrationCommand::TakeOver { id: "r".into(), chunks: 3 }))
+            == CommandResponse::Ok
+    };
+    let begin = Command::Migration(MigrationCommand::Begin { allow_loss: false });
+    assert!(!take_over(&mut w) && value(&w, "copied").0.is_some());
+    w.apply(begin.clone());
+    assert!(take_over(&mut w) && w.changes.everything);
+
+    let entry =
+        |w: &World, key: &str| match w.read(&Query::KvGet { tenancy: Tenancy::default(), key: key.into() }).0
+        {
+            QueryResult::Kv(Some(found)) => found,
+            other => panic!("{other:?}"),
+        };
+    assert_eq!(entry(&w, "alive"), entry(&consul, "alive"));
+    assert!(entry(&w, "dead").session.is_none() && value(&w, "copied").0.is_none());
+    assert!(value(&w, "alive").1 > consul.index);
+    assert_eq!((w.node("server"), w.health("db").0.len()), (None, 1));
+    let bytes: Vec<u8> = snapshot::Writer::new(w.store.clone()).flatten().collect();
+    assert_eq!(snapshot::restore(&*bytes).unwrap(), w.store);
+    w.ok(host("alive", 1, false, "critical"));
+    assert!(entry(&w, "alive").session.is_none(), "the session follows the agent's own check");
+
+    set(&mut w, "later", "v");
+    assert_ne!(w.apply(begin), CommandResponse::Ok);
+    assert!(!take_over(&mut w) && value(&w, "later").0.is_some());
 }

@@ -83,6 +83,7 @@ pub(crate) fn adds_data(command: &Command, state: &Store) -> bool {
         | Command::KvHistory(_)
         | Command::External(_)
         | Command::Primary(_)
+        | Command::Migration(_)
         | Command::CheckStatus(_)
         | Command::RestoreCommit { .. }
         | Command::RestoreAbort

@@ -19,6 +19,7 @@ use crate::{
     format::{FIRST, REVISED, of_snapshot},
     kv_history::{self, HistoryCommand, Stamp},
     kv_replica::{self, ReplicaCommand, ReplicaOp},
+    migration::{self, MigrationCommand},
     names::{CheckId, DatacenterName, NodeName, PeerName, ServiceId, ServiceName, Str, Tenancy},
     peering::{self, PeeringCommand},
     prepared::PreparedQuery,
@@ -434,6 +435,8 @@ pub enum Command {
     /// Applies all changes or none, and validates only the state after the last. Answers `Bool(true)` or `Refused`. Unlike in a single
     /// change, every expected index must match, also if the entry stays as it is.
     EntryChanges(Vec<EntryChange>),
+    /// Ends a migration from Consul.
+    Migration(MigrationCommand),
 }
 
 /// The result of a service's check, from an agent that can no longer write that service.
@@ -531,6 +534,17 @@ impl Command {
         Self::RestoreCommit { id, chunks: 0 }
     }
 
+    /// The ID of the restore whose staged snapshot this command uses up, and the number of its chunks.
+    pub fn committed_restore(&self) -> Option<(&Str, u32)> {
+        if let Self::RestoreCommit { id, chunks }
+        | Self::Migration(MigrationCommand::TakeOver { id, chunks }) = self
+        {
+            Some((id, *chunks))
+        } else {
+            None
+        }
+    }
+
     /// The command inside [`Self::Revised`] and [`Self::Stamped`], or this one.
     pub fn unwrapped(&self) -> &Self {
         if let Self::Revised(command) | Self::Stamped { command, .. } = self {
@@ -614,6 +628,7 @@ impl Command {
                 ExternalOp::Expire { .. } | ExternalOp::FailUnchecked => own(external::FORMAT),
             },
             Self::CheckStatus(_) => local(6),
+            Self::Migration(_) => own(migration::FORMAT),
             Self::Primary(PrimaryCommand::Keep) => own(primary::FORMAT),
             Self::Primary(PrimaryCommand::Accept(_)) => local(primary::FORMAT),
             Self::EnableGatewayVips | Self::ReplicateTenancies(_) => own(3),

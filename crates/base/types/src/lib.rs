@@ -25,6 +25,7 @@ pub mod kv_replica;
 pub mod legacy;
 pub mod login;
 pub mod member;
+pub mod migration;
 pub mod minimum;
 pub mod names;
 pub mod net;

@@ -3,7 +3,10 @@
 //! On the wire, each variant of [`Request`] has its own datacenter and token fields, or lacks them. Only this module converts between
 //! the two forms. A variant without a token field is wrapped in [`Request::As`] to carry one.
 
-use crate::message::{AutoConfigRequest, DeskRequest, Request};
+use crate::{
+    message::{AutoConfigRequest, DeskRequest, Request},
+    migration::MigrationRequest,
+};
 use types::{
     DatacenterName, SecretToken, Str, Tenancy,
     ca::CaRequest,
@@ -87,6 +90,7 @@ pub enum Body {
     Observe {
         remote: Option<Str>,
     },
+    Migration(MigrationRequest),
 }
 
 impl Envelope {
@@ -175,6 +179,9 @@ impl From<Request> for Envelope {
             Request::Formats { datacenter, token, local } => (datacenter, token, Body::Formats { local }),
             Request::Top { datacenter, token, local } => (datacenter, token, Body::Top { local }),
             Request::Observe { datacenter, token, remote } => (datacenter, token, Body::Observe { remote }),
+            Request::Migration { datacenter, token, request } => {
+                (datacenter, token, Body::Migration(request))
+            }
             Request::As { token, request } => return Self { token, ..Self::from(*request) },
         };
         Self { datacenter, token, body }
@@ -201,6 +208,7 @@ impl Body {
             | Self::RenewCertificate { .. }
             | Self::Formats { .. }
             | Self::Observe { .. }
+            | Self::Migration(_)
             | Self::Top { .. } => true,
             Self::ReadPoint
             | Self::Status
@@ -255,6 +263,7 @@ impl From<Envelope> for Request {
             Body::Formats { local } => Self::Formats { datacenter, token, local },
             Body::Top { local } => Self::Top { datacenter, token, local },
             Body::Observe { remote } => Self::Observe { datacenter, token, remote },
+            Body::Migration(request) => Self::Migration { datacenter, token, request },
         }
     }
 }

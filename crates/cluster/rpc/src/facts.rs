@@ -7,6 +7,7 @@ use crate::{
     ServiceConfig,
     envelope::Body,
     message::{DeskRequest, KeyringOp},
+    migration::{Effect, MigrationRequest},
 };
 use acl::{Level, Resource};
 use std::time::Duration;
@@ -240,6 +241,25 @@ impl Body {
             }
             Self::Top { .. } | Self::Observe { .. } => {
                 of(Sender::Agent, Any, Needs::One(Resource::Operator, Level::Read))
+            }
+            Self::Migration(MigrationRequest::Phase) => {
+                of(Sender::Agent, Leader, Needs::One(Resource::Operator, Level::Read))
+            }
+            Self::Migration(MigrationRequest::Finish { .. }) => Facts {
+                wait: Wait::Commit,
+                ..of(Sender::Agent, Leader, Needs::One(Resource::Acl, Level::Write))
+            },
+            // Consul checks the token.
+            Self::Migration(MigrationRequest::Forward(call)) => {
+                let facts = Facts { wait: Wait::Commit, ..of(Sender::Agent, Any, Needs::Open) };
+                match call.effect {
+                    Effect::Write => counted(Load::Write, once(facts)),
+                    Effect::Renewal => counted(Load::Write, facts),
+                    Effect::Read { blocks, .. } => counted(
+                        Load::Read,
+                        Facts { wait: blocks.map_or(Wait::Commit, Wait::Change), ..facts },
+                    ),
+                }
             }
             Self::Desk(request) => match request {
                 DeskRequest::Fire(_) | DeskRequest::FireInPartition { .. } => {

@@ -33,6 +33,7 @@ mod leader_route;
 pub mod limits;
 mod link;
 pub mod message;
+pub mod migration;
 pub mod pool;
 pub mod ports;
 mod read_points;
@@ -68,7 +69,8 @@ pub use renewals::Renewals;
 pub use script::Script;
 pub use servers::ServerList;
 pub use service::{
-    AsServer, PROBE_TIMEOUT, Restore, RestoreError, ServerSide, Service, name_of_query, request_tenancy,
+    AsServer, Migration, PROBE_TIMEOUT, Restore, RestoreError, ServerSide, Service, name_of_query,
+    request_tenancy,
 };
 pub use service_config::ServiceConfig;
 pub use streams::{StreamLevels, Streams};

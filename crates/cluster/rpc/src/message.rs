@@ -11,7 +11,10 @@
 //! From format 6 on, a server states its own format in the same way to an opener that has stated at least 6. Only then does it get a
 //! [`Kind::RelayedRequest`].
 
-use crate::report::{AutopilotReport, UpgradeReport};
+use crate::{
+    migration::{MigrationAnswer, MigrationRequest},
+    report::{AutopilotReport, UpgradeReport},
+};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
@@ -144,6 +147,8 @@ pub enum Request {
     Top { datacenter: Option<Str>, token: SecretToken, local: bool },
     /// What a server of `datacenter` observes; with `remote`, what the servers of that datacenter do. Needs format 6.
     Observe { datacenter: Option<Str>, token: SecretToken, remote: Option<Str> },
+    /// Something about the migration of `datacenter` from Consul. Needs format 6.
+    Migration { datacenter: Option<Str>, token: SecretToken, request: MigrationRequest },
 }
 
 /// What a client agent claims to be. Nothing in it is verified yet.
@@ -443,6 +448,8 @@ pub enum Response {
     Top(Vec<ServerTop>),
     /// The observation of each server as JSON, or why there is none. Needs format 6.
     Observations(Vec<Result<Str, Str>>),
+    /// The answer to a [`MigrationRequest`]. Needs format 6.
+    Migration(MigrationAnswer),
 }
 
 /// What travels back for a [`Request`].

@@ -4,6 +4,7 @@ use crate::{
     Service,
     blocking::Found,
     message::{AutoConfigRequest, AutoConfigured, DeskAnswer, DeskRequest, Enrolled, FederationView},
+    migration::{HttpCall, HttpReply},
     report::AutopilotReport,
 };
 use acl::Permission;
@@ -110,6 +111,20 @@ pub trait ServerTasks: Send + Sync + 'static {
 
     /// The ACL bootstrap reset index that an operator supplied. It is used up if it equals `expected`.
     fn take_reset_index(&self, expected: u64) -> Option<u64>;
+}
+
+/// The servers of the Consul datacenter that this one is migrating from.
+pub trait ConsulServers: Send + Sync + 'static {
+    /// Sends `call` with `token`. A blocking query waits for at most `wait`.
+    ///
+    /// # Errors
+    /// No response has come. [`RequestError::outcome`] says whether a write may have been applied.
+    fn send<'a>(
+        &'a self,
+        token: &'a SecretToken,
+        call: &'a HttpCall,
+        wait: Duration,
+    ) -> BoxFuture<'a, Result<HttpReply, RequestError>>;
 }
 
 /// Tells what is wrong with an agent.

@@ -61,6 +61,7 @@ use crate::{
 use arc_swap::ArcSwap;
 pub use as_server::AsServer;
 pub use callers::name_of_query;
+pub use migration::Migration;
 pub use observations::PROBE_TIMEOUT;
 use overload::{Governor, current};
 use rand::RngExt as _;
@@ -117,7 +118,9 @@ pub struct Service {
     access: Access,
     learned: resolve_token::Learned,
     replication: ArcSwap<SecretToken>,
-    bridge: ArcSwap<SecretToken>,
+    migration: ArcSwap<Migration>,
+    /// Notified when this server has started `migrate finish`.
+    finish_began: watch::Sender<()>,
     /// Notified repeatedly while this server is cut off from its leader.
     doubts: watch::Sender<()>,
     leader_link: LeaderLink,
@@ -162,7 +165,8 @@ impl Service {
             server_tasks: OnceLock::new(),
             observer: OnceLock::new(),
             replication: ArcSwap::default(),
-            bridge: ArcSwap::default(),
+            migration: ArcSwap::default(),
+            finish_began: watch::Sender::default(),
             doubts: watch::Sender::default(),
             leader_link: LeaderLink::default(),
             leader_route: LeaderRoute::default(),

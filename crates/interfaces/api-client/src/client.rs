@@ -1,7 +1,7 @@
 //! The async client for long-running programs: concurrent requests over pooled connections.
 
 use crate::{
-    ClientError, Path, Settings, SetupError, StreamError, TokenFileError,
+    ClientError, Path, RelayError, Settings, SetupError, StreamError, TokenFileError,
     connect::{Dialer, Failure},
     redirect::{Ask, HOPS_MAX, Place},
     request::{ask, authorize, circle, network, parameter, sent_on},
@@ -137,6 +137,53 @@ impl Client {
         answer
     }
 
+    /// Sends another client's request as it is, with that client's token: at most once, and without following redirects. `target` is the
+    /// encoded path and query. It gives up on a connection after `connect_limit`; the caller sets any other timeout.
+    ///
+    /// # Errors
+    /// There is no whole response.
+    pub async fn relay(
+        &self,
+        (method, target): (&str, &str),
+        token: &SecretToken,
+        body: Bytes,
+        connect_limit: Duration,
+    ) -> Result<ApiResponse, RelayError> {
+        let settings = &self.dialer.settings;
+        // The target is left out, because it can hold a session's ID.
+        let failed =
+            |is_sent, why: &dyn Display| RelayError { is_sent, reason: format!("{}: {why}", self.shown()) };
+        let ask = Ask::agent(settings, format!("{}{target}", settings.address.prefix));
+        let mut request = Request::builder()
+            .method(method)
+            .uri(&ask.path)
+            .header(http::header::HOST, ask.place.authority());
+        if !token.is_empty() {
+            request = request.header("x-consul-token", token.expose());
+        }
+        let mut request = request.body(Full::new(body)).map_err(|e| failed(false, &e))?;
+        loop {
+            let pooled = self.pooled(&ask.place).await;
+            let is_fresh = pooled.is_none();
+            let mut sender = match pooled {
+                Some(sender) => sender,
+                None => match tokio::time::timeout(connect_limit, self.connect(&ask.place)).await {
+                    Ok(connected) => connected.map_err(|failure| failed(false, &failure.reason))?,
+                    Err(_elapsed) => return Err(failed(false, &"the connection timed out")),
+                },
+            };
+            match sender.try_send_request(request).await {
+                Ok(response) => {
+                    return self.buffer(sender, &ask.place, response).await.map_err(|e| failed(true, &e));
+                }
+                Err(mut error) => match error.take_message() {
+                    Some(unsent) if !is_fresh => request = unsent,
+                    unsent => return Err(failed(unsent.is_none(), &error.into_error())),
+                },
+            }
+        }
+    }
+
     fn target(&self, path: impl Into<Path>, query: &[(&'static str, String)]) -> Ask {
         let pairs: Vec<String> = query.iter().map(|(n, v)| parameter(n, v)).collect();
         ask(&self.dialer.settings, &path.into(), &pairs.join("&"))
@@ -244,11 +291,14 @@ impl Client {
     }
 
     async fn open(&self, method: &Method, ask: &Ask) -> Result<Sender, ClientError> {
-        let failed = |reason, hint| network(&self.dialer.settings, method, ask, reason, hint);
-        let open = self.dialer.open(&ask.place).await;
-        let stream = open.map_err(|Failure { reason, hint }| failed(reason, hint))?;
+        let failed = |Failure { reason, hint }| network(&self.dialer.settings, method, ask, reason, hint);
+        self.connect(&ask.place).await.map_err(failed)
+    }
+
+    async fn connect(&self, place: &Place) -> Result<Sender, Failure> {
+        let stream = TokioIo::new(self.dialer.open(place).await?);
         let (sender, connection) =
-            handshake(TokioIo::new(stream)).await.map_err(|e| failed(e.to_string(), None))?;
+            handshake(stream).await.map_err(|e| Failure { reason: e.to_string(), hint: None })?;
         let shutdown = self.tasks.shutdown().clone();
         self.tasks.spawn("agent connection", async move {
             // Ignore connection errors here, because the requests on the connection report them.
@@ -285,18 +335,30 @@ impl Client {
     ) -> Result<(Option<Ask>, ApiResponse), ClientError> {
         let response = self.send(&mut sender, method, ask, body).await?;
         let next = sent_on(&self.dialer.settings, method, ask, &response);
+        let answer = self.buffer(sender, &ask.place, response).await;
+        let answer = answer.map_err(|e| network(&self.dialer.settings, method, ask, e, None))?;
+        Ok((next?, answer))
+    }
+
+    /// Reads the body, and returns the connection to the pool.
+    async fn buffer(
+        &self,
+        sender: Sender,
+        place: &Place,
+        response: Response<Incoming>,
+    ) -> Result<ApiResponse, String> {
         let status = response.status().as_u16();
         let index = response.headers().get("x-consul-index").and_then(|v| v.to_str().ok()?.parse().ok());
         let hash = response.headers().get("x-consul-contenthash").and_then(|v| v.to_str().ok());
         let hash = hash.map(str::to_owned);
         let (head, body) = response.into_parts();
-        let body = read_body(body).await.map_err(|e| network(&self.dialer.settings, method, ask, e, None))?;
+        let body = read_body(body).await?;
         if let Ok(mut idle) = self.idle.lock()
             && idle.len() < IDLE_MAX
         {
-            idle.push((ask.place.clone(), sender));
+            idle.push((place.clone(), sender));
         }
-        Ok((next?, ApiResponse { status, index: index.unwrap_or(0), hash, headers: head.headers, body }))
+        Ok(ApiResponse { status, index: index.unwrap_or(0), hash, headers: head.headers, body })
     }
 }
 

@@ -118,6 +118,16 @@ impl ClientError {
     }
 }
 
+/// Why a relayed request has no response.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct RelayError {
+    /// Whether the server may have received the request.
+    pub is_sent: bool,
+    /// The server's address, and what went wrong.
+    pub reason: String,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,7 +25,7 @@ mod token;
 
 pub use address::AddressError;
 pub use client::{ApiResponse, Client};
-pub use error::{ClientError, StreamError};
+pub use error::{ClientError, RelayError, StreamError};
 pub use path::Path;
 pub use rejection::Rejection;
 pub use settings::{Settings, parse_bool};

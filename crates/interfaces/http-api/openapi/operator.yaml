@@ -166,6 +166,24 @@ operations:
       skip-config: flag | Do not check the config entries, which is the costliest part.
     responses:
       "200": DoctorReport | The findings, whatever their severity.
+  GET /v1/operator/migration:
+    id: operator_migration
+    summary: Read who owns the data during a migration from Consul
+    about: Not in Consul. See [Move one host at a time](../how-to/migration-bridge.md).
+    acl: operator:read
+    scope: [dc]
+    responses:
+      "200": Migration | The phase, as the leader has it.
+  PUT /v1/operator/migration/finish:
+    id: operator_finish_migration
+    summary: Start to take over from Consul
+    about: Not in Consul. The leader goes on after the response. See [Finish](../how-to/migration-bridge.md#finish).
+    acl: acl:write
+    scope: [dc]
+    params:
+      allow-loss: flag | Drop the records of Consul that cannot be converted.
+    responses:
+      "200": Migration | It has started, or there is nothing to finish in this phase.
   GET /v1/operator/top:
     id: operator_top
     summary: List the heaviest callers of each server
@@ -406,6 +424,11 @@ objects:
       Servers!: integer | Its servers, whether they have answered or not.
       Agents!: integer | Its live agents.
       LastBackupSeconds!: integer? | Time since a snapshot was saved; null if none was since the servers started.
+  Migration:
+    about: The state of a migration from Consul.
+    fields:
+      Phase!: string | One of none, refusing, forwarding, finishing, failed and finished.
+      Error!: string | Why it has failed.
   FormatReport:
     about: The storage formats of a datacenter.
     fields:

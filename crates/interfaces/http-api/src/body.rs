@@ -18,7 +18,8 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request body and how far it was read. A connection can serve another request only after the end of the body.
 pub(crate) enum RequestBody {
     Unread(Incoming),
-    Consumed,
+    /// With the bytes, if they were collected, because a request that is forwarded to Consul is routed twice.
+    Consumed(Bytes),
     /// Reading stopped before the end.
     Abandoned,
 }
@@ -35,7 +36,7 @@ impl RequestBody {
     pub(crate) fn take(&mut self) -> Result<Incoming, HttpError> {
         match std::mem::replace(self, Self::Abandoned) {
             Self::Unread(body) => Ok(body),
-            Self::Consumed | Self::Abandoned => Err(HttpError::internal("Request body was already read")),
+            Self::Consumed(_) | Self::Abandoned => Err(HttpError::internal("Request body was already read")),
         }
     }
 
@@ -43,7 +44,7 @@ impl RequestBody {
     pub(crate) fn is_consumed(&self) -> bool {
         match self {
             Self::Unread(body) => body.is_end_stream(),
-            Self::Consumed => true,
+            Self::Consumed(_) => true,
             Self::Abandoned => false,
         }
     }
@@ -55,6 +56,9 @@ impl RequestBody {
         limit: Duration,
         see: Option<&str>,
     ) -> Result<Bytes, HttpError> {
+        if let Self::Consumed(bytes) = self {
+            return Ok(bytes.clone());
+        }
         if self.is_consumed() {
             return Ok(Bytes::new());
         }
@@ -124,10 +128,12 @@ impl RequestBody {
                 rest.extend_from_slice(&data);
             }
         }
-        *self = Self::Consumed;
+        *self = Self::Consumed(Bytes::new());
         if !fits {
             return Ok(shed.map_or(Collected::TooLarge, Collected::Shed));
         }
-        Ok(Collected::Whole(if rest.is_empty() { first } else { rest.freeze() }))
+        let whole = if rest.is_empty() { first } else { rest.freeze() };
+        *self = Self::Consumed(whole.clone());
+        Ok(Collected::Whole(whole))
     }
 }

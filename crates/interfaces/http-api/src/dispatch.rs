@@ -7,7 +7,7 @@ use crate::{
     conn::incoming::Incoming,
     context::Ctx,
     error::HttpError,
-    fallback,
+    fallback, forwarding,
     handlers::{Explanations, TABLE, explained, must_exist},
     heads, limit, packing,
     params::{Params, escapes_are_valid, unescape},
@@ -33,7 +33,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, timeout};
-use types::{RequestError, validate::owner_name};
+use types::{RequestError, Str, validate::owner_name};
 
 /// How long a read may take once the agent is stopping.
 const LAST_READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -91,37 +91,57 @@ pub(crate) fn answer<'a>(
     let begun = Instant::now();
     let mut body = RequestBody::Unread(body);
     dispatcher.shared.governor.serve(admission::unrouted(peer), async move {
-        let routed = 'routed: {
-            let (mut query, mut accounting) =
-                match Box::pin(route(dispatcher, &config, &parts, &mut body, peer, begun, stop)).await {
+        let (mut owner, mut attempts) = (None, 0);
+        let routed = loop {
+            let routed = 'routed: {
+                let (mut query, mut accounting) = match Box::pin(route(
+                    dispatcher,
+                    &config,
+                    &parts,
+                    &mut body,
+                    (peer, owner.take()),
+                    begun,
+                    stop,
+                ))
+                .await
+                {
                     Step::Done(routed) => break 'routed routed,
                     Step::Query(query, accounting) => (query, accounting),
                 };
-            let concluded = {
-                let (shared, gzip) = (&dispatcher.shared, accounting.wants.gzip);
-                let _in_progress = shared.in_progress.subscribe();
-                let asked = tokio::select! {
-                    biased;
-                    reply = read::ask(shared, &query.plan, query.version, gzip) => Some(reply),
-                    () = stop.wait() => None,
+                let concluded = {
+                    let (shared, gzip) = (&dispatcher.shared, accounting.wants.gzip);
+                    let _in_progress = shared.in_progress.subscribe();
+                    let asked = tokio::select! {
+                        biased;
+                        reply = read::ask(shared, &query.plan, query.version, gzip) => Some(reply),
+                        () = stop.wait() => None,
+                    };
+                    let mut reply = match asked {
+                        Some(reply) => reply,
+                        None => Box::pin(query.last_reply(shared, gzip)).await,
+                    };
+                    if packing::is_large(&reply) {
+                        reply = Box::pin(shared.packer.pack(reply, &mut accounting.wants)).await;
+                    }
+                    if !accounting.needs_context(&reply) {
+                        break 'routed accounting.measure(&dispatcher.shared, &parts.method, reply, begun);
+                    }
+                    Box::pin(async {
+                        let params =
+                            Params::parse(heads::Target::of(&parts).1.unwrap_or("")).unwrap_or_default();
+                        let ctx = Ctx::new(&dispatcher.shared, &config, &parts, peer, "", params);
+                        accounting.conclude(dispatcher, &ctx, reply, begun).await
+                    })
                 };
-                let mut reply = match asked {
-                    Some(reply) => reply,
-                    None => Box::pin(query.last_reply(shared, gzip)).await,
-                };
-                if packing::is_large(&reply) {
-                    reply = Box::pin(shared.packer.pack(reply, &mut accounting.wants)).await;
-                }
-                if !accounting.needs_context(&reply) {
-                    break 'routed accounting.measure(&dispatcher.shared, &parts.method, reply, begun);
-                }
-                Box::pin(async {
-                    let params = Params::parse(heads::Target::of(&parts).1.unwrap_or("")).unwrap_or_default();
-                    let ctx = Ctx::new(&dispatcher.shared, &config, &parts, peer, "", params);
-                    accounting.conclude(dispatcher, &ctx, reply, begun).await
-                })
+                concluded.await
             };
-            concluded.await
+            owner = routed
+                .error()
+                .and_then(|error| forwarding::refused_by(&parts.method, api_path(&config, &parts), error));
+            if owner.is_none() || attempts == forwarding::ATTEMPTS_MAX {
+                break routed;
+            }
+            attempts += 1;
         };
         dispatcher.shared.request_log.record(&parts, peer, begun, routed.status(), routed.error());
         routed.count();
@@ -273,18 +293,23 @@ impl Routed {
     }
 }
 
-/// Finds the endpoint and runs it.
+/// The encoded path, as the routes have it.
+fn api_path<'a>(config: &HttpConfig, parts: &'a Parts) -> &'a str {
+    let path = heads::Target::of(parts).0;
+    fallback::api_below(config, path).unwrap_or(path)
+}
+
+/// Finds the endpoint and runs it. `owner` is the datacenter that has refused the request because it forwards it to Consul.
 async fn route(
     dispatcher: &Dispatcher,
     config: &HttpConfig,
     parts: &Parts,
     body: &mut RequestBody,
-    peer: Option<IpAddr>,
+    (peer, owner): (Option<IpAddr>, Option<Str>),
     begun: Instant,
     stop: &Shutdown,
 ) -> Step {
-    let (path, query) = heads::Target::of(parts);
-    let path = fallback::api_below(config, path).unwrap_or(path);
+    let (path, query) = (api_path(config, parts), heads::Target::of(parts).1);
     if !path.starts_with('/') {
         // `OPTIONS *` asks whether somebody is there; nothing else asks for no path.
         let status = if parts.method == Method::OPTIONS { StatusCode::OK } else { StatusCode::BAD_REQUEST };
@@ -333,11 +358,19 @@ async fn route(
     if dispatcher.shared.agent.audits() {
         accounting.audited = Some(Box::new(Box::pin(Audited::begin(&ctx, &decoded)).await));
     }
-    let mut reply =
-        match respond(&mut ctx, (place, route), &decoded, body, (accounting.wants, begun), stop).await {
-            Handled::Reply(reply) => reply,
-            Handled::Query(query) => return Step::Query(query, accounting),
-        };
+    let mut reply = match respond(
+        &mut ctx,
+        (place, route),
+        (path, &decoded),
+        body,
+        (accounting.wants, begun, owner),
+        stop,
+    )
+    .await
+    {
+        Handled::Reply(reply) => reply,
+        Handled::Query(query) => return Step::Query(query, accounting),
+    };
     if packing::is_large(&reply) {
         reply = Box::pin(dispatcher.shared.packer.pack(reply, &mut accounting.wants)).await;
     }
@@ -351,9 +384,9 @@ async fn route(
 async fn respond(
     ctx: &mut Ctx<'_>,
     (place, route): (&Place, &'static Route),
-    path: &str,
+    (encoded, path): (&str, &str),
     body: &mut RequestBody,
-    (wants, begun): (Wants, Instant),
+    (wants, begun, owner): (Wants, Instant, Option<Str>),
     stop: &Shutdown,
 ) -> Handled {
     if is_blocked(ctx.config, path) {
@@ -396,6 +429,21 @@ async fn respond(
     }
     if route.rules.acl && !ctx.config.acl_enabled {
         return HttpError::acl_disabled().into();
+    }
+    if forwarding::is_wanted(ctx, encoded, owner.as_ref()) {
+        let (max, see) = body_max(
+            ctx.config,
+            if let Handler::Wait(_, limit) = handler { limit } else { BodyLimit::Default },
+        );
+        let forwarded = Box::pin(async {
+            match body.read(max, ctx.config.body_read_timeout, see).await {
+                Ok(body) => forwarding::forward(ctx, encoded, body, owner, stop).await,
+                Err(e) => Some(e.into()),
+            }
+        });
+        if let Some(reply) = forwarded.await {
+            return reply.into();
+        }
     }
     if !matches!(needs, Needs::Decided | Needs::Nothing)
         && ctx.config.acl_enabled
@@ -450,7 +498,7 @@ async fn respond(
             }
         }
         Handler::Upload(f) => match body.take() {
-            Ok(stream) => f(ctx, stream).await.inspect(|_| *body = RequestBody::Consumed),
+            Ok(stream) => f(ctx, stream).await.inspect(|_| *body = RequestBody::Consumed(Bytes::new())),
             Err(e) => Err(e),
         },
     };

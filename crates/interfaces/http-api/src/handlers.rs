@@ -31,6 +31,7 @@ mod internal_ui;
 mod kv;
 mod kv_history;
 mod kv_replication;
+mod migration;
 mod multicluster;
 mod openapi;
 mod operator;
@@ -61,6 +62,7 @@ use crate::{
     },
 };
 use ::acl::{Level, Resource};
+pub use snapshot::unpack_snapshot;
 
 const fn wait(f: WaitFn) -> Handler {
     Handler::Wait(f, BodyLimit::Default)
@@ -314,6 +316,8 @@ pub(crate) const TABLE: &[Route] = routes! {
     OPERATOR  "/v1/operator/federation" => Get THERE wait(federation::view);
     OPERATOR  "/v1/operator/federation/primary" => Put THERE wait(federation::accept_primary);
     OPERATOR  "/v1/operator/format" => Get THERE wait(format::report);
+    OPERATOR  "/v1/operator/migration" => Get THERE wait(migration::phase);
+    OPERATOR  "/v1/operator/migration/finish" => Put THERE wait(migration::finish);
     OPERATOR  "/v1/operator/top" => Get THERE wait(top::report);
     OPERATOR  "/v1/operator/usage" => Get THERE wait(usage::usage);
 

@@ -21,6 +21,7 @@ mod custom_ui;
 mod dispatch;
 mod error;
 mod fallback;
+mod forwarding;
 mod handlers;
 mod heads;
 mod limit;
@@ -49,5 +50,6 @@ mod wire;
 
 pub use accept::HttpListener;
 pub use config::HttpConfig;
+pub use handlers::unpack_snapshot;
 pub use loopback::{Loopback, LoopbackAnswer};
 pub use server::HttpServer;

@@ -42,7 +42,7 @@ pub(crate) fn query_options(ctx: &Ctx<'_>, family: Family) -> Result<QueryOption
 }
 
 /// `index` and `wait`. No `wait`, or 0, is the default time; a longer one than allowed is cut.
-fn blocking(ctx: &Ctx<'_>) -> Result<(u64, Option<Duration>), HttpError> {
+pub(crate) fn blocking(ctx: &Ctx<'_>) -> Result<(u64, Option<Duration>), HttpError> {
     let max_wait = match ctx.params.get("wait") {
         "" => None,
         w => {

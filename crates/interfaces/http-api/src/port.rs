@@ -496,6 +496,17 @@ pub trait IdPort: Send + Sync + 'static {
     fn fresh_id(&self) -> Str;
 }
 
+/// A migration from Consul.
+pub trait MigrationPort: Send + Sync + 'static {
+    /// Asks the servers of a datacenter.
+    fn migrate(
+        &self,
+        datacenter: Option<Str>,
+        token: SecretToken,
+        request: rpc::migration::MigrationRequest,
+    ) -> PortFuture<'_, rpc::migration::MigrationAnswer>;
+}
+
 /// What sessions need besides the replicated state.
 pub trait SessionPort: Send + Sync + 'static {
     /// Begins the time to live of a session anew; `None` when there is none (any more).
@@ -556,6 +567,7 @@ pub trait AgentPort:
     + MeshPort
     + IdPort
     + SessionPort
+    + MigrationPort
     + SnapshotPort
     + NetworkPort
     + AccessPort
@@ -571,6 +583,7 @@ impl<T> AgentPort for T where
         + MeshPort
         + IdPort
         + SessionPort
+        + MigrationPort
         + SnapshotPort
         + NetworkPort
         + AccessPort

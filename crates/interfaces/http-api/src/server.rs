@@ -42,6 +42,7 @@ impl HttpServer {
             agent_cache: AgentCache::new(config.agent_cache_entries, cached_bytes),
             packer: Default::default(),
             encoder: Encoder::default(),
+            is_forwarding: false.into(),
             in_progress: Default::default(),
             clients: Arc::default(),
             refusals: tls::Refusals::default(),

@@ -8,7 +8,10 @@ use arc_swap::ArcSwap;
 use overload::{Governor, Request, current};
 use rpc::{Reader, Writer};
 use runtime::{Tasks, WallClock};
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{Arc, atomic::AtomicBool},
+};
 use tokio::sync::{Semaphore, watch};
 
 /// The configuration, backend interfaces, caches and limits of one HTTP server.
@@ -28,6 +31,8 @@ pub(crate) struct Shared {
     /// Recent TLS handshake failures, so that repeats are not logged.
     pub(crate) refusals: tls::Refusals<Option<IpAddr>>,
     pub(crate) request_log: RequestLog,
+    /// Whether the servers were last seen to forward requests to Consul.
+    pub(crate) is_forwarding: AtomicBool,
     /// Each request that waits has a receiver.
     pub(crate) in_progress: watch::Sender<()>,
     /// Owns the background tasks for cache refreshes and event streams.

@@ -484,7 +484,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         },
         Command::KvReplica(command) => kv_prefixes::change_replica(caller, command)?,
         Command::AutopilotSet { .. } | Command::Primary(PrimaryCommand::Accept(_)) => operator()?,
-        Command::Primary(PrimaryCommand::Keep) => return Err(denied().into()),
+        Command::Primary(PrimaryCommand::Keep) | Command::Migration(_) => return Err(denied().into()),
         Command::Batch(commands) => batch(store, caller, commands)?,
         Command::ConfigEntrySet { entry, .. } => set_entry(store, caller, entry)?,
         Command::ConfigEntryDelete { tenancy, kind, name, .. } => {

@@ -44,6 +44,8 @@ pub struct Cluster {
     /// The cluster's name in messages.
     role: &'static str,
     has_token: bool,
+    /// Whether its agents may forward requests to Consul.
+    is_forwardable: bool,
     /// Caches full objects for list endpoints that return only summaries. Each is keyed by ID and stored with its summary.
     pub(crate) details: RefCell<BTreeMap<String, (Value, Value)>>,
 }
@@ -55,7 +57,19 @@ impl Cluster {
     /// The settings are invalid.
     pub fn new(role: &'static str, settings: Settings, tasks: runtime::Tasks) -> Result<Self, SetupError> {
         let has_token = !settings.token().is_empty();
-        Ok(Self { client: Client::new(settings, tasks)?, role, has_token, details: RefCell::default() })
+        Ok(Self {
+            client: Client::new(settings, tasks)?,
+            role,
+            has_token,
+            is_forwardable: true,
+            details: RefCell::default(),
+        })
+    }
+
+    /// Keeps every request in this cluster, also if that forwards others to Consul.
+    #[must_use]
+    pub fn without_forwarding(self) -> Self {
+        Self { is_forwardable: false, ..self }
     }
 
     /// The namespace and partition of the settings, as query parameters.
@@ -75,7 +89,9 @@ impl Cluster {
         params: &[(&'static str, String)],
         body: Vec<u8>,
     ) -> Result<ApiResponse, Error> {
-        self.client.call(method, path, params, body, REQUEST_TIMEOUT).await.map_err(|e| self.error(e))
+        let marker = (!self.is_forwardable).then(|| (api::bridge::NO_FORWARD, String::new()));
+        let params = Vec::from_iter(params.iter().cloned().chain(marker));
+        self.client.call(method, path, &params, body, REQUEST_TIMEOUT).await.map_err(|e| self.error(e))
     }
 
     /// Makes a blocking query that waits for at most `wait`, and fails if ACLs have filtered its response.

@@ -55,7 +55,7 @@ pub(crate) async fn read(
     let scopes: Vec<Scope> = [Scope::default()].into_iter().chain(reader.listing.scopes.clone()).collect();
     for scope in &scopes {
         match group {
-            Group::Access if selection.covers_acls() => reader.access(scope).await?,
+            Group::Access if selection.covers_acls() => reader.access(scope, selection).await?,
             Group::Access => {}
             Group::Config if profile.praetor => reader.objects(Kind::Config, "/v1/config/", scope).await?,
             Group::Config => reader.consul_entries(scope).await?,
@@ -168,13 +168,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the ACL objects of `scope`. Tokens are read last, so that a token's link to a newly created policy is not missed.
-    async fn access(&mut self, scope: &Scope) -> Result<(), Error> {
+    async fn access(&mut self, scope: &Scope, selection: &Selection) -> Result<(), Error> {
         for kind in Kind::ACL {
             let (one, all) = routes(kind);
             let mut rows = self.rows(&all, scope).await?;
             if kind == Kind::Policy && scope.is_default() && rows.is_empty() {
                 // If even the built-in policies are missing, this is a secondary datacenter without ACL replication.
                 return Err(self.cluster.error("it lists no ACL policies; use the primary datacenter"));
+            }
+            if kind == Kind::Token && selection.is_local {
+                rows.retain(|row| row["Local"] == true);
+            }
+            if kind == Kind::Token && selection.has_logins {
+                rows.iter_mut().for_each(|row| shape::remove(row, &["AuthMethod", "AuthMethodNamespace"]));
             }
             if matches!(kind, Kind::Policy | Kind::AuthMethod) {
                 let (route, field) = (format!("{one}/"), if kind == Kind::Policy { "ID" } else { "Name" });

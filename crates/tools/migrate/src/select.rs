@@ -10,6 +10,10 @@ pub(crate) const OWN_PREFIX: &str = "praetor-migrate/";
 pub struct Selection {
     include: Vec<Selector>,
     exclude: Vec<Selector>,
+    /// Whether the tokens of logins are copied, as ordinary tokens.
+    pub(crate) has_logins: bool,
+    /// Whether global tokens are ignored in both clusters, because those replicate them.
+    pub(crate) is_local: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -69,7 +73,7 @@ impl Selection {
             let parsed: Result<Vec<_>, _> = texts.iter().map(|text| Selector::parse(text)).collect();
             parsed.map(|lists| lists.concat()).map_err(|reason| InvalidSelector { flag, reason })
         };
-        Ok(Self { include: all("include", include)?, exclude: all("exclude", exclude)? })
+        Ok(Self { include: all("include", include)?, exclude: all("exclude", exclude)?, ..Self::default() })
     }
 
     pub(crate) fn exclude_acls(&mut self) {

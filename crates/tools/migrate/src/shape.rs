@@ -6,11 +6,8 @@ use crate::object::{Hold, Id, Kind, Object, Scope, items, short_hash, text};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use types::acl::{ANONYMOUS, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, HIDDEN};
+pub(crate) use types::migration::{MIRROR_KEY, MIRRORED_HEALTH};
 
-/// The node metadata that names the cluster from which a node is mirrored.
-pub(crate) const MIRROR_KEY: &str = "praetor-mirror-of";
-/// The ID of `serfHealth` in a mirror. A leader deregisters a node that has that check and is not a member.
-pub(crate) const MIRRORED_HEALTH: &str = "mirroredSerfHealth";
 /// The reason for skipping a node that runs an agent.
 const AGENT: &str = "an agent runs on this node";
 /// Fields with user-defined keys and values.

@@ -37,6 +37,7 @@ const NAMES: &[(&str, &str)] = &[
     ("backup", "snapshot"),
     ("auth_methods", "agent.server.acl"),
     ("federation", "agent.server.federation"),
+    ("migration", "agent.server.migration"),
     ("peering_driver", "agent.server.peering"),
     ("gossip", "agent.serf.lan"),
     ("gossip_driver", "agent.serf.lan"),

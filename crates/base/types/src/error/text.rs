@@ -100,6 +100,19 @@ pub fn shed(reason: &str, retry_seconds: u64) -> String {
     format!("{OVERLOADED} ({reason}{RETRY_IN}{retry_seconds}s)")
 }
 
+const OWNED_BY_CONSUL: &str = "Consul owns this data during the migration of datacenter \"";
+
+/// Refuses a request for data that the servers of `datacenter` forward to Consul. An agent that gets this sends the HTTP request instead, so
+/// a client sees it only if that is not possible.
+pub fn owned_by_consul(datacenter: &str) -> String {
+    format!("{OWNED_BY_CONSUL}{datacenter}\", and this request cannot be forwarded to it")
+}
+
+/// Extracts the datacenter from a message that contains [`owned_by_consul`].
+pub fn forwarding_datacenter(message: &str) -> Option<&str> {
+    Some(message.split_once(OWNED_BY_CONSUL)?.1.split_once('"')?.0)
+}
+
 /// Extracts the retry delay, in seconds, from a [`client_limited`] or [`shed`] message.
 pub fn retry_seconds(message: &str) -> Option<u64> {
     message.rsplit_once(RETRY_IN)?.1.strip_suffix("s)")?.parse().ok()

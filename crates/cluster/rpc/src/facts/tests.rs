@@ -130,6 +130,10 @@ pub(crate) fn samples() -> Vec<(&'static str, Request)> {
         ("Formats", Request::Formats { datacenter: dc(), token: token(), local: false }),
         ("Top", Request::Top { datacenter: dc(), token: token(), local: false }),
         ("Observe", Request::Observe { datacenter: dc(), token: token(), remote: None }),
+        (
+            "Migration",
+            Request::Migration { datacenter: dc(), token: token(), request: MigrationRequest::Phase },
+        ),
     ]
 }
 
@@ -252,4 +256,5 @@ ListEntries               Agent      Any*     again  Hold    Read   Rows
 Formats                   Agent      Any      again  Hold    Read   operator:read
 Top                       Agent      Any      again  Hold    -      operator:read
 Observe                   Agent      Any      again  Hold    -      operator:read
+Migration                 Agent      Leader   again  Hold    -      operator:read
 ";

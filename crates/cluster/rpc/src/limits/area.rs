@@ -102,7 +102,9 @@ fn of_command(command: &Command) -> Option<RequestArea> {
     Some(match command {
         Command::AutopilotSet { .. } => return None,
         // Only a restore's first chunk is rate-limited, because rejecting a later chunk would waste the whole upload.
-        Command::RestoreChunk { at: 1.., .. } | Command::RestoreCommit { .. } => return None,
+        Command::RestoreChunk { at: 1.., .. } | Command::RestoreCommit { .. } | Command::Migration(_) => {
+            return None;
+        }
         Command::Batch(commands) => commands.first().and_then(of_command).unwrap_or(RequestArea::Internal),
         Command::Register(_) | Command::Deregister(_) | Command::CheckStatus(_) => RequestArea::Catalog,
         Command::Kv { .. } | Command::KvHistory(_) | Command::KvReplica(_) => RequestArea::Kv,

@@ -28,6 +28,7 @@ impl Service {
         query: &Query,
         options: &QueryOptions,
     ) -> Result<Caller, RequestError> {
+        self.check_reader(store, &options.token, query)?;
         if !self.access.config().enabled {
             return Ok(self.access.trusted());
         }

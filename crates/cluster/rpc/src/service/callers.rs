@@ -1,7 +1,11 @@
 //! Describes requests to the governor: who sent them, how urgent they are, and what they are about.
 
 use super::Service;
-use crate::envelope::{Body, Envelope};
+use crate::{
+    envelope::{Body, Envelope},
+    facts::Wait,
+    migration::{Effect, MigrationRequest},
+};
 use overload::{Name, Origin, Request, Source};
 use std::{mem::discriminant, net::IpAddr};
 use types::{
@@ -38,7 +42,7 @@ impl Service {
             let rows = (!options.filter.as_deref().is_some_and(Request::is_complex)).then_some(query);
             (self.governor.hash((caller, rows, options.filter.is_some())), options.min_index > 0)
         } else {
-            (self.governor.hash((caller, discriminant(body))), false)
+            (self.governor.hash((caller, discriminant(body))), matches!(body.facts().wait, Wait::Change(_)))
         };
         let token =
             if self.access.config().enabled { envelope.token.clone() } else { SecretToken::default() };
@@ -51,6 +55,7 @@ impl Service {
 fn is_urgent(body: &Body) -> bool {
     match body {
         Body::RenewSession { .. } => true,
+        Body::Migration(MigrationRequest::Forward(call)) => call.effect == Effect::Renewal,
         // Anti-entropy compares before it writes.
         Body::Query { query: Query::NodeState { .. }, .. } => true,
         Body::Submit { command, .. } if changes_health(command) => true,

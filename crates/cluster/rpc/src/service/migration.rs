@@ -1,28 +1,76 @@
-//! Refuses writes to the data that Consul owns during a migration. Otherwise both clusters could grant one lock, and the bridge would undo an
+//! Leaves to Consul the data that it owns during a migration. Otherwise both clusters could grant one lock, and the bridge would undo an
 //! acknowledged write.
+//!
+//! A server refuses commands and queries for that data. If it knows Consul's servers, the agent then sends it the client's HTTP request to
+//! forward. That ends with the log entry that takes the data over, before which Consul is frozen.
 
-use super::{ServerSide, Service};
-use std::sync::Arc;
+use super::{ServerSide, Service, routing::unexpected};
+use crate::{
+    envelope::{Body, Envelope},
+    message::Response,
+    migration::{Effect, HttpCall, MigrationAnswer, MigrationRequest, Phase, is_rate_limited},
+    ports::{ConsulServers, Writer as _},
+};
+use catalog::Store;
+use runtime::BoxFuture;
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 use types::{
-    RequestError, SecretToken,
+    Outcome, RequestError, SecretToken,
     acl::{AclCommand, TokenPurpose},
     command::Command,
+    error::text::owned_by_consul,
+    migration::{Finish, MigrationCommand},
+    query::Query,
     txn::TxnOp,
 };
 
 /// `migrate bridge` recognises the refusal by its beginning.
 const REFUSAL: &str = "Consul owns this data during the migration: send the write to a Consul agent. \
-                       The servers refuse it while acl.tokens.migration_bridge is set";
+                       The servers refuse it while acl.tokens.migration_bridge is set without migration.consul_addresses";
+const BRIDGE_REFUSAL: &str = "the bridge may not write once migrate finish has begun";
+/// How long a write that a frozen Consul has refused waits for the take-over.
+const HELD_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often such a write is sent again, in case that the refusal had another cause.
+const HELD_WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A server's settings for a migration.
+#[derive(Default)]
+pub struct Migration {
+    /// The token that alone may write what Consul owns. With an empty one, there is no migration.
+    pub bridge: SecretToken,
+    /// Where to forward requests for that data.
+    pub consul: Option<Arc<dyn ConsulServers>>,
+}
+
+impl Migration {
+    fn phase(&self, store: &Store) -> Phase {
+        match store.finish() {
+            Some(Finish::Done) => Phase::Finished,
+            _ if self.bridge.is_empty() => Phase::None,
+            _ if self.consul.is_none() => Phase::Refusing,
+            None => Phase::Forwarding,
+            Some(Finish::Running { .. }) => Phase::Finishing,
+            Some(Finish::Failed(why)) => Phase::Failed(why.clone()),
+        }
+    }
+}
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the bridge copies only the listed data")]
-fn is_owned_by_consul(command: &Command) -> bool {
+fn is_owned_by_consul(command: &Command, forwards: bool) -> bool {
     match command.unwrapped() {
-        Command::Batch(all) => all.iter().any(is_owned_by_consul),
-        Command::Txn { ops, .. } => ops.iter().any(|op| matches!(op, TxnOp::Kv { .. }) && op.writes()),
-        // The restore needs a bootstrap, and a login's token belongs to the cluster that issued it.
+        Command::Batch(all) => all.iter().any(|command| is_owned_by_consul(command, forwards)),
+        Command::Txn { ops, .. } => {
+            ops.iter().any(|op| matches!(op, TxnOp::Kv { .. }) && (forwards || op.writes()))
+        }
+        // The restore needs a bootstrap, and without forwarding a login's token belongs to the cluster that issued it.
         Command::Acl(change) => match &**change {
-            AclCommand::Bootstrap { .. } | AclCommand::Logout { .. } => false,
-            AclCommand::TokenSet(write) => write.purpose != TokenPurpose::Login,
+            AclCommand::Bootstrap { .. } => false,
+            AclCommand::Logout { .. } => forwards,
+            AclCommand::TokenSet(write) => forwards || write.purpose != TokenPurpose::Login,
             _ => true,
         },
         Command::Kv { .. }
@@ -45,10 +93,66 @@ fn is_owned_by_consul(command: &Command) -> bool {
     }
 }
 
+/// ACLs, config entries and prepared queries are read from the bridge's copy.
+#[expect(clippy::wildcard_enum_match_arm, reason = "only keys and sessions are read in Consul")]
+fn is_read_in_consul(query: &Query) -> bool {
+    match query {
+        Query::KvGet { .. }
+        | Query::KvList { .. }
+        | Query::KvKeys { .. }
+        | Query::Session { .. }
+        | Query::Sessions { .. }
+        | Query::NodeSessions { .. } => true,
+        Query::Txn(read) => read.0.iter().any(|op| matches!(op, TxnOp::Kv { .. })),
+        Query::Changes(changes) => is_read_in_consul(&changes.listing),
+        Query::Merged(query) | Query::AllNamespaces { query, .. } => is_read_in_consul(query),
+        _ => false,
+    }
+}
+
+fn is_finished(server: &ServerSide) -> bool {
+    server.hub.load().finish() == Some(&Finish::Done)
+}
+
+/// Completes once this server has applied the take-over.
+async fn finished(server: &ServerSide) {
+    let mut replaced = server.hub.replacements();
+    while !is_finished(server) && replaced.changed().await.is_ok() {}
+}
+
 impl Service {
-    /// Sets the token that alone may write what Consul owns. With an empty one, there is no migration.
-    pub fn set_bridge_token(&self, token: SecretToken) {
-        self.bridge.store(Arc::new(token));
+    /// Replaces the settings for a migration.
+    pub fn set_migration(&self, migration: Migration) {
+        self.migration.store(Arc::new(migration));
+    }
+
+    /// Changes whenever this server, as the leader, sees that `migrate finish` has begun.
+    pub fn finish_began(&self) -> watch::Receiver<()> {
+        self.finish_began.subscribe()
+    }
+
+    /// Asks the servers of `datacenter` (`None` for the local one).
+    ///
+    /// # Errors
+    /// They refuse, or they or Consul's cannot be reached.
+    pub fn migrate<'a>(
+        &'a self,
+        datacenter: Option<&'a str>,
+        token: &'a SecretToken,
+        request: MigrationRequest,
+    ) -> BoxFuture<'a, Result<MigrationAnswer, RequestError>> {
+        Box::pin(async move {
+            let response = self.ask(Envelope::new(datacenter, token, Body::Migration(request))).await?;
+            if let Response::Migration(answer) = response { Ok(answer) } else { Err(unexpected(&response)) }
+        })
+    }
+
+    fn is_server(&self, store: &Store, token: &SecretToken) -> bool {
+        !token.is_empty() && [self.access.own_token(), store.server_secret()].contains(&token)
+    }
+
+    fn forwarded(&self) -> RequestError {
+        RequestError::Refused(owned_by_consul(&self.config.datacenter).into())
     }
 
     pub(super) fn check_owner(
@@ -57,15 +161,115 @@ impl Service {
         token: &SecretToken,
         command: &Command,
     ) -> Result<(), RequestError> {
-        let bridge = self.bridge.load();
-        if bridge.is_empty() || !is_owned_by_consul(command) {
+        let migration = self.migration.load();
+        if migration.bridge.is_empty() {
             return Ok(());
         }
         let store = server.hub.load();
-        let writers = [&**bridge, self.access.own_token(), store.server_secret()];
-        match !token.is_empty() && writers.contains(&token) {
-            true => Ok(()),
-            false => Err(RequestError::Refused(REFUSAL.into())),
+        match migration.phase(&store) {
+            // The bridge would delete what Consul lacks.
+            Phase::Finishing | Phase::Finished if *token == migration.bridge => {
+                Err(RequestError::Refused(BRIDGE_REFUSAL.into()))
+            }
+            Phase::None | Phase::Finished => Ok(()),
+            _ if *token == migration.bridge || self.is_server(&store, token) => Ok(()),
+            _ if !is_owned_by_consul(command, migration.consul.is_some()) => Ok(()),
+            Phase::Refusing => Err(RequestError::Refused(REFUSAL.into())),
+            Phase::Forwarding | Phase::Finishing | Phase::Failed(_) => Err(self.forwarded()),
+        }
+    }
+
+    /// Refuses a read that Consul must answer. So is a renewal, which `query` then describes.
+    pub(super) fn check_reader(
+        &self,
+        store: &Store,
+        token: &SecretToken,
+        query: &Query,
+    ) -> Result<(), RequestError> {
+        if !is_read_in_consul(query) {
+            return Ok(());
+        }
+        let migration = self.migration.load();
+        match migration.phase(store) {
+            Phase::None | Phase::Refusing | Phase::Finished => Ok(()),
+            _ if *token == migration.bridge || self.is_server(store, token) => Ok(()),
+            Phase::Forwarding | Phase::Finishing | Phase::Failed(_) => Err(self.forwarded()),
+        }
+    }
+
+    pub(super) async fn migrate_here(
+        &self,
+        server: &ServerSide,
+        token: &SecretToken,
+        request: MigrationRequest,
+    ) -> Result<MigrationAnswer, RequestError> {
+        let phase = || self.migration.load().phase(&server.hub.load());
+        let allow_loss = match request {
+            MigrationRequest::Forward(call) => return self.forward_to_consul(server, token, &call).await,
+            MigrationRequest::Phase => None,
+            MigrationRequest::Finish { allow_loss } => Some(allow_loss),
+        };
+        self.catch_up(server, Instant::now() + self.config.hold).await?;
+        match (allow_loss, phase()) {
+            (Some(allow_loss), Phase::Forwarding | Phase::Failed(_)) => {
+                let begin = Command::Migration(MigrationCommand::Begin { allow_loss });
+                self.submit(None, self.access.own_token(), begin).await?;
+            }
+            (None, _) | (_, Phase::None | Phase::Refusing | Phase::Finishing | Phase::Finished) => {}
+        }
+        // Also for a mere question, in case that the request which began it was cancelled.
+        if phase() == Phase::Finishing {
+            self.finish_began.send_replace(());
+        }
+        Ok(MigrationAnswer::Phase(phase()))
+    }
+
+    /// Consul's answer counts only if this cluster has not taken over by the time that it arrives.
+    async fn forward_to_consul(
+        &self,
+        server: &ServerSide,
+        token: &SecretToken,
+        call: &HttpCall,
+    ) -> Result<MigrationAnswer, RequestError> {
+        let migration = self.migration.load_full();
+        let Some(consul) = migration.consul.as_ref().filter(|_| !is_finished(server)) else {
+            return Ok(MigrationAnswer::NotForwarded);
+        };
+        let (wait, is_stale) = match call.effect {
+            Effect::Read { is_stale, blocks } => {
+                (blocks.map(|wait| self.config.wait(wait)).unwrap_or_default(), is_stale)
+            }
+            Effect::Write | Effect::Renewal => (Duration::ZERO, false),
+        };
+        let (is_write, give_up) = (call.effect == Effect::Write, Instant::now() + HELD_WRITE_TIMEOUT);
+        loop {
+            let sent = tokio::select! {
+                biased;
+                sent = consul.send(token, call, wait) => sent,
+                () = finished(server), if !is_write => return Ok(MigrationAnswer::NotForwarded),
+            };
+            let is_limited = sent.as_ref().is_ok_and(|reply| is_rate_limited(reply.status, &reply.body));
+            let may_be_applied =
+                is_write && sent.as_ref().map_or_else(|e| e.outcome() == Outcome::Unknown, |_| !is_limited);
+            let current = if is_stale {
+                Ok(())
+            } else {
+                self.catch_up(server, Instant::now() + self.config.hold).await
+            };
+            let phase = migration.phase(&server.hub.load());
+            match phase {
+                _ if may_be_applied && (current.is_err() || phase == Phase::Finished) => {
+                    return Err(RequestError::Unknown);
+                }
+                Phase::Finished => return Ok(MigrationAnswer::NotForwarded),
+                Phase::Finishing if is_limited && Instant::now() < give_up => {}
+                Phase::None | Phase::Refusing | Phase::Forwarding | Phase::Finishing | Phase::Failed(_) => {
+                    return current.and(sent).map(MigrationAnswer::Forwarded);
+                }
+            }
+            if timeout(HELD_WRITE_INTERVAL, finished(server)).await.is_ok() {
+                return Ok(MigrationAnswer::NotForwarded);
+            }
         }
     }
 }

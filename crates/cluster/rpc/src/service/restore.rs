@@ -7,7 +7,7 @@ use bytes::Bytes;
 use runtime::BoxFuture;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
-use types::{RequestError, SecretToken, Str, command::Command};
+use types::{RequestError, SecretToken, Str, command::Command, migration::MigrationCommand};
 
 /// Why a restore failed.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -28,6 +28,7 @@ pub struct Restore<'a> {
     id: Str,
     /// Whether any chunk was sent, in which case servers may hold staged data.
     began: AtomicBool,
+    commit: fn(Str, u32) -> Command,
 }
 
 impl<'a> Restore<'a> {
@@ -37,7 +38,20 @@ impl<'a> Restore<'a> {
 
     /// Creates a restore of `datacenter` (`None` for the local one). `id` must be unique.
     pub fn new(writer: &'a dyn Writer, datacenter: Option<&'a str>, token: &'a SecretToken, id: Str) -> Self {
-        Self { writer, datacenter, token, id, began: AtomicBool::new(false) }
+        Self {
+            writer,
+            datacenter,
+            token,
+            id,
+            began: AtomicBool::new(false),
+            commit: |id, chunks| Command::RestoreCommit { id, chunks },
+        }
+    }
+
+    /// Makes it replace only what Consul has owned during a migration.
+    #[must_use]
+    pub fn taking_over(self) -> Self {
+        Self { commit: |id, chunks| Command::Migration(MigrationCommand::TakeOver { id, chunks }), ..self }
     }
 
     /// Stages `chunks` while `source` produces them. If `source` succeeds, commits the restore and returns the result of `source`.
@@ -51,7 +65,7 @@ impl<'a> Restore<'a> {
     ) -> Result<T, RestoreError<E>> {
         let error = match tokio::join!(source, self.stage(chunks)) {
             (Ok(result), Ok(chunks)) => {
-                let commit = Command::RestoreCommit { id: self.id.clone(), chunks };
+                let commit = (self.commit)(self.id.clone(), chunks);
                 self.submit(commit).await.map_err(RestoreError::Request)?;
                 tracing::info!(chunks, "the state was replaced by a snapshot");
                 return Ok(result);
@@ -83,7 +97,7 @@ impl<'a> Restore<'a> {
 
 /// Whether `command` is the commit of a snapshot restore, which replaces the whole state.
 pub(super) fn is_commit(command: &Command) -> bool {
-    matches!(command, Command::RestoreCommit { .. })
+    command.committed_restore().is_some()
 }
 
 #[cfg(test)]

@@ -321,7 +321,8 @@ impl Service {
                 self.server_tasks()?.renew_certificate(self, csr).await.map(Response::Enrolled)
             }),
             Body::RenewSession { tenancy, id } => Box::pin(async move {
-                let renewed = tokio::time::timeout_at(deadline, self.renew_here(server, &tenancy, &id));
+                let renewed =
+                    tokio::time::timeout_at(deadline, self.renew_here(server, &token, &tenancy, &id));
                 renewed.await.map_err(|_elapsed| RequestError::NoLeader)?.map(Response::Session)
             }),
             Body::SnapshotOpen { stale } => Box::pin(async move {
@@ -345,6 +346,11 @@ impl Service {
             Body::Observe { remote } => {
                 Box::pin(
                     async move { self.observed(server, token, remote).await.map(Response::Observations) },
+                )
+            }
+            Body::Migration(request) => {
+                Box::pin(
+                    async move { self.migrate_here(server, &token, request).await.map(Response::Migration) },
                 )
             }
             Body::Desk(request) => {
@@ -430,6 +436,7 @@ pub(super) fn unexpected(response: &Response) -> RequestError {
         Response::Formats(_) => "formats",
         Response::Top(_) => "top",
         Response::Observations(_) => "observations",
+        Response::Migration(_) => "migration",
     };
     RequestError::Malformed(Str::from(format!("unexpected answer of kind {what}")))
 }

@@ -33,11 +33,13 @@ impl Service {
     pub(super) async fn renew_here(
         &self,
         server: &ServerSide,
+        token: &SecretToken,
         tenancy: &Tenancy,
         id: &Str,
     ) -> Result<Option<Arc<Session>>, RequestError> {
         server.consensus.read_point().await?;
         let query = Query::Session { tenancy: tenancy.clone(), id: id.clone() };
+        self.check_reader(&server.hub.load(), token, &query)?;
         let (result, _) = catalog::run_query(&server.hub.load(), &query, &[]);
         let types::query::QueryResult::Sessions(found) = result else { return Ok(None) };
         Ok(found

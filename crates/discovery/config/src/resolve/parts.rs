@@ -4,7 +4,7 @@ use super::{
     ConfigError, Env, Reader, addresses, audit, auto_config, config_entry, external_checks, groups, limits,
     lints, names, rules, services, tls, tolerated, ui,
 };
-use crate::settings::{AutoEncryptSettings, RuntimeConfig};
+use crate::settings::{AutoEncryptSettings, MigrationSettings, RuntimeConfig};
 use std::{path::PathBuf, sync::Arc};
 
 pub(super) fn config(
@@ -46,6 +46,7 @@ pub(super) fn config(
         acl: groups::acl(r),
         tls,
         connect: groups::connect(r),
+        migration: migration(r, server),
         auto_encrypt: auto_encrypt(r),
         auto_config: auto_config::settings(r, env, &x),
         telemetry: groups::telemetry(r),
@@ -72,6 +73,27 @@ pub(super) fn config(
     lints::in_definitions(r);
     lints::in_agent(r, &config);
     Ok(config)
+}
+
+fn migration(r: &Reader<'_>, server: bool) -> MigrationSettings {
+    let settings = MigrationSettings {
+        consul_addresses: r.texts("migration.consul_addresses"),
+        ca_file: r.str("migration.ca_file"),
+        cert_file: r.str("migration.cert_file"),
+        key_file: r.str("migration.key_file"),
+        tls_server_name: r.str("migration.tls_server_name"),
+    };
+    if settings == MigrationSettings::default() {
+        return settings;
+    }
+    if !server || settings.consul_addresses.is_empty() {
+        r.warn("migration has an effect only on a server with migration.consul_addresses");
+    } else if r.text("acl.tokens.migration_bridge").is_empty() {
+        r.error("migration.consul_addresses needs acl.tokens.migration_bridge");
+    } else if settings.consul_addresses.iter().any(|address| address.trim().is_empty()) {
+        r.error("migration.consul_addresses has an empty address");
+    }
+    settings
 }
 
 fn auto_encrypt(r: &Reader<'_>) -> AutoEncryptSettings {

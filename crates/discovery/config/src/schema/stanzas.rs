@@ -87,6 +87,14 @@ const AUTO_CONFIG_STATIC: &[Field] = &[
 pub(super) const AUTO_ENCRYPT: &[Field] =
     &[key("allow_tls", Bool), key("dns_san", TextList), key("ip_san", TextList), key("tls", Bool)];
 
+pub(super) const MIGRATION: &[Field] = &[
+    key("ca_file", Text),
+    key("cert_file", Text),
+    key("consul_addresses", TextList),
+    key("key_file", Text),
+    key("tls_server_name", Text),
+];
+
 pub(super) const AUTOPILOT: &[Field] = &[
     key("cleanup_dead_servers", Bool),
     key("disable_upgrade_migration", Bool),

@@ -83,6 +83,7 @@ pub static TOP: &[Field] = &[
     key("log_rotate_duration", Duration),
     key("log_rotate_max_files", Int),
     key("max_query_time", Duration),
+    with("migration", Stanza(MIGRATION), Reload),
     key("node_id", Text),
     with("node_meta", TextMap, Reload),
     key("node_name", Text),

@@ -220,3 +220,18 @@ pub struct ProcessSettings {
 /// A watch as written: an object whose one-element lists are already collapsed.
 #[derive(Clone, PartialEq, Debug)]
 pub struct WatchDefinition(pub serde_json::Map<String, serde_json::Value>);
+
+/// How a server reaches the Consul datacenter that it is migrating from.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct MigrationSettings {
+    /// The HTTP API of each of Consul's servers; none if nothing is forwarded.
+    pub consul_addresses: Vec<Str>,
+    /// The CA of their certificates.
+    pub ca_file: Str,
+    /// A client certificate.
+    pub cert_file: Str,
+    /// Its key.
+    pub key_file: Str,
+    /// The name in their certificates.
+    pub tls_server_name: Str,
+}

@@ -12,7 +12,7 @@ mod tls;
 
 pub use agent::{
     AclSettings, AclTokens, AuditSink, CertificateTelemetry, CheckSettings, ExternalCheckSettings,
-    LogSettings, NodeSettings, ProcessSettings, TelemetrySettings, WatchDefinition,
+    LogSettings, MigrationSettings, NodeSettings, ProcessSettings, TelemetrySettings, WatchDefinition,
 };
 pub(crate) use gossip::redacted;
 pub use gossip::{GossipSettings, GossipTiming, JoinSettings};
@@ -77,6 +77,8 @@ pub struct RuntimeConfig {
     pub tls: TlsSettings,
     /// Service mesh and its CA.
     pub connect: ConnectSettings,
+    /// `migration`.
+    pub migration: MigrationSettings,
     /// `auto_encrypt`.
     pub auto_encrypt: AutoEncryptSettings,
     /// `auto_config`.

@@ -58,11 +58,7 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> ReplyFuture<'a> {
         if ctx.params.has("stale") {
             return Err(HttpError::internal("stale not allowed for restore"));
         }
-        let allow_loss = match ctx.params.get("allow-loss") {
-            "" | "true" => ctx.params.has("allow-loss"),
-            "false" => false,
-            _ => return Err(HttpError::bad_request("Invalid value for ?allow-loss: use true or false")),
-        };
+        let allow_loss = allows_loss(ctx)?;
         let (dc, token) = (ctx.datacenter(), ctx.token());
         if dc.is_some() {
             // Check that the datacenter is reachable before the client uploads gigabytes.
@@ -95,6 +91,27 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> ReplyFuture<'a> {
         }
         Ok(Reply::new(http::StatusCode::OK, Content::Other("application/octet-stream"), Bytes::new()))
     })
+}
+
+pub(super) fn allows_loss(ctx: &Ctx<'_>) -> Result<bool, HttpError> {
+    match ctx.params.get("allow-loss") {
+        "" | "true" => Ok(ctx.params.has("allow-loss")),
+        "false" => Ok(false),
+        _ => Err(HttpError::bad_request("Invalid value for ?allow-loss: use true or false")),
+    }
+}
+
+/// Passes the state in `archive` to `send`, as a restore does, and describes the records that cannot be converted. It blocks.
+///
+/// # Errors
+/// The archive is corrupt, or `send` fails.
+pub fn unpack_snapshot(
+    archive: &[u8],
+    allow_loss: bool,
+    send: &mut dyn FnMut(Bytes) -> io::Result<()>,
+) -> io::Result<Vec<String>> {
+    let losses = unpack::unpack(archive, allow_loss, send)?;
+    Ok(losses.iter().filter(|loss| loss.count > 0).map(Loss::to_string).collect())
 }
 
 /// Returns how many records of a Consul snapshot cannot be restored, and a bulleted list of the reasons.

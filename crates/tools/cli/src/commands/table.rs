@@ -164,6 +164,7 @@ pub(crate) static ALL: &[Entry] = &[
     C(&migrate::bridge::COMMAND),
     C(&migrate::check::COMMAND),
     C(&migrate::copy::COMMAND),
+    C(&migrate::finish::COMMAND),
     C(&migrate::status::COMMAND),
     C(&monitor::COMMAND),
     group(

@@ -15,6 +15,7 @@ use crate::{Cluster, Error, Selection, copy, object::Kind};
 use mirror::Mirror;
 use runtime::WallClock;
 use session::Session;
+use setup::Phase;
 use std::{
     cell::{Cell, RefCell},
     convert::Infallible,
@@ -25,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 /// The interval of renewals, and of attempts to get the lock.
 const BEAT: Duration = Duration::from_secs(2);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+const NEW_PHASE: &str = "the migration has entered another phase";
 
 /// The clusters of one datacenter.
 #[derive(Clone, Copy)]
@@ -48,7 +50,7 @@ struct Bridge<'a> {
     state: RefCell<String>,
 }
 
-/// Runs the bridge until `stop` completes, and passes each line of output to `print`.
+/// Runs the bridge until `stop` completes or the migration is finished, and passes each line of output to `print`.
 ///
 /// # Errors
 /// The clusters are not set up for it, or no longer are. Failed requests are printed and repeated.
@@ -62,7 +64,7 @@ pub async fn run(
     let (lock, heartbeat) = (Session::new(clusters.consul), Session::new(clusters.praetor));
     let bridge = Bridge { clusters, selection, clock, print, lock, heartbeat, state: RefCell::default() };
     let outcome = tokio::select! {
-        error = bridge.persist() => Err(error),
+        outcome = bridge.persist() => outcome,
         () = stop => Ok(()),
     };
     bridge.release().await;
@@ -76,11 +78,22 @@ impl Bridge<'_> {
         }
     }
 
-    async fn persist(&self) -> Error {
+    async fn persist(&self) -> Result<(), Error> {
         loop {
-            match self.attempt().await {
+            let attempt = match setup::phase(self.clusters.praetor).await {
+                Ok(Phase::Finished) => {
+                    self.say("Finished: Praetor has taken over");
+                    return Ok(());
+                }
+                Ok(phase) => self.attempt(phase).await,
+                Err(error) => Err(error),
+            };
+            match attempt {
                 Err(Error::Request(why)) => self.say(&format!("Not bridging: {why}")),
-                Err(fatal @ Error::Fatal(_)) => return fatal,
+                // After the take-over, Praetor rightly accepts other writers.
+                Err(Error::Fatal(_))
+                    if setup::phase(self.clusters.praetor).await.is_ok_and(|now| now == Phase::Finished) => {}
+                Err(fatal @ Error::Fatal(_)) => return Err(fatal),
             }
             self.release().await;
             sleep(BEAT).await;
@@ -93,7 +106,11 @@ impl Bridge<'_> {
             timeout(RELEASE_TIMEOUT, async { tokio::join!(self.heartbeat.end(), self.lock.end()) }).await;
     }
 
-    async fn attempt(&self) -> Result<Infallible, Error> {
+    async fn is_still(&self, phase: Phase) -> Result<bool, Error> {
+        Ok(setup::phase(self.clusters.praetor).await? == phase)
+    }
+
+    async fn attempt(&self, phase: Phase) -> Result<Infallible, Error> {
         let Clusters { consul, praetor, .. } = self.clusters;
         // A standby learns of a mistake now, and not when it is needed.
         setup::verify(self.clusters).await?;
@@ -104,6 +121,9 @@ impl Bridge<'_> {
             }
             self.say("Standing by: another bridge has the lock");
             sleep(BEAT).await;
+            if !self.is_still(phase).await? {
+                return Err(Error::Request(NEW_PHASE.to_owned()));
+            }
         };
         let (mirror, is_copied) = (Mirror::new([consul, praetor], self.print), Cell::new(false));
         let work = async {
@@ -111,10 +131,18 @@ impl Bridge<'_> {
             session::destroy_all(praetor).await?;
             let mut selection = self.selection.clone();
             selection.exclude_kinds(&[Kind::Node, Kind::Service]);
+            // Without forwarding, each cluster has its own logins.
+            selection.has_logins = phase == Phase::Forwarding;
             if !verified.is_primary {
                 // The primary's bridge copies these, and the servers replicate them.
-                selection.exclude_acls();
-                selection.exclude_kinds(&[Kind::Config, Kind::Partition, Kind::Namespace]);
+                selection.is_local = true;
+                selection.exclude_kinds(&[
+                    Kind::Policy,
+                    Kind::Role,
+                    Kind::Config,
+                    Kind::Partition,
+                    Kind::Namespace,
+                ]);
             }
             let copying = async {
                 let mut print = |line: &str| (self.print)(line);
@@ -129,7 +157,7 @@ impl Bridge<'_> {
         };
         tokio::select! {
             biased;
-            failed = self.beat(renewed, &mirror, &is_copied) => failed,
+            failed = self.beat(phase, renewed, &mirror, &is_copied) => failed,
             failed = work => failed,
         }
     }
@@ -138,6 +166,7 @@ impl Bridge<'_> {
     /// is out of reach, which it may not be for that process.
     async fn beat(
         &self,
+        phase: Phase,
         mut renewed: Instant,
         mirror: &Mirror<'_>,
         is_copied: &Cell<bool>,
@@ -146,10 +175,12 @@ impl Bridge<'_> {
         loop {
             let (began, end) = (Instant::now(), renewed + session::TTL);
             let step = async {
-                if !self.lock.renew().await? {
-                    return Ok(false);
+                if !self.is_still(phase).await? {
+                    return Ok(Some(NEW_PHASE));
                 }
-                setup::require_guard(self.clusters).await?;
+                if !self.lock.renew().await? {
+                    return Ok(Some("the session of its lock has ended"));
+                }
                 let copy =
                     (!is_copied.get()).then(|| "keys, ACLs or config entries are not copied yet".to_owned());
                 match setup::differing_roots(self.clusters).await?.or_else(|| mirror.problem()).or(copy) {
@@ -159,11 +190,11 @@ impl Bridge<'_> {
                         self.say("Current");
                     }
                 }
-                Ok(true)
+                Ok(None)
             };
             match timeout_at(end, step).await {
-                Ok(Ok(true)) => renewed = began,
-                Ok(Ok(false)) => return Err(Error::Request("the session of its lock has ended".to_owned())),
+                Ok(Ok(None)) => renewed = began,
+                Ok(Ok(Some(why))) => return Err(Error::Request(why.to_owned())),
                 Ok(Err(Error::Request(why))) => failure = why,
                 Ok(Err(fatal @ Error::Fatal(_))) => return Err(fatal),
                 Err(_elapsed) => {}

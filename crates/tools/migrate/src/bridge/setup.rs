@@ -8,13 +8,13 @@ use crate::{
     cluster::refusal,
     copy::report::plural,
     object::{items, text},
-    select::OWN_PREFIX,
 };
+use api::bridge::PAIRING_KEY;
 use serde_json::Value;
 
 /// The connections that the bridge and others on its host need beside the two blocking queries for each node.
 const SPARE_CONNECTIONS: u64 = 150;
-const POLICY: &str = r#"acl = "write" mesh = "write" operator = "write" agent_prefix "" { policy = "read" }
+const POLICY: &str = r#"acl = "write" mesh = "write" operator = "write" agent_prefix "" { policy = "write" }
     key_prefix "" { policy = "write" } node_prefix "" { policy = "write" } query_prefix "" { policy = "write" }
     service_prefix "" { policy = "write" intentions = "write" } session_prefix "" { policy = "write" }"#;
 
@@ -24,17 +24,37 @@ pub(super) struct Verified {
     pub(super) is_primary: bool,
 }
 
-fn pairing_key() -> String {
-    format!("{OWN_PREFIX}bridge/id")
+/// How Praetor's leader treats the data that Consul owns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// It accepts every writer.
+    None,
+    Refusing,
+    Forwarding,
+    Finished,
+}
+
+pub(super) async fn phase(praetor: &Cluster) -> Result<Phase, Error> {
+    let path = "/v1/operator/migration";
+    let answer = praetor.get(path, Vec::new()).await?;
+    if answer.status == 404 {
+        return Err(Error::Fatal("the destination must be Praetor 0.4 or later".into()));
+    }
+    Ok(match text(&praetor.decode(path, &answer)?, "Phase") {
+        "finished" => Phase::Finished,
+        "forwarding" | "finishing" | "failed" => Phase::Forwarding,
+        "refusing" => Phase::Refusing,
+        _ => Phase::None,
+    })
 }
 
 /// The value that the operator has stored in Consul before the snapshot. A cluster that has lost its data, or is another, lacks it.
 pub(super) async fn pairing(cluster: &Cluster) -> Result<Vec<u8>, Error> {
-    let answer = cluster.get(&format!("/v1/kv/{}", pairing_key()), vec![("raw", String::new())]).await?;
+    let answer = cluster.get(&format!("/v1/kv/{PAIRING_KEY}"), vec![("raw", String::new())]).await?;
     match answer.status {
         200 => Ok(answer.body.to_vec()),
         404 if answer.index != 0 => Ok(Vec::new()),
-        _ => Err(cluster.error(format!("{}: {}", pairing_key(), refusal(&answer)))),
+        _ => Err(cluster.error(format!("{PAIRING_KEY}: {}", refusal(&answer)))),
     }
 }
 
@@ -62,9 +82,8 @@ pub(super) async fn verify(clusters: Clusters<'_>) -> Result<Verified, Error> {
     let value = pairing(consul).await?;
     if value.is_empty() || value != pairing(praetor).await? {
         return fatal(format!(
-            "the key {} is missing or differs, so one cluster may be empty or another. Store a random value in Consul, \
-             and restore a later snapshot of it in Praetor",
-            pairing_key()
+            "the key {PAIRING_KEY} is missing or differs, so one cluster may be empty or another. Store a random value in Consul, \
+             and restore a later snapshot of it in Praetor"
         ));
     }
     require_guard(clusters).await?;
@@ -80,7 +99,7 @@ pub(super) async fn verify(clusters: Clusters<'_>) -> Result<Verified, Error> {
 }
 
 /// Fails unless Praetor's leader refuses other writers. Otherwise the copy would undo their writes.
-pub(super) async fn require_guard(clusters: Clusters<'_>) -> Result<(), Error> {
+async fn require_guard(clusters: Clusters<'_>) -> Result<(), Error> {
     let no_session = "/v1/session/destroy/00000000-0000-0000-0000-000000000000";
     let answer = clusters.praetor_anonymous.call(http::Method::PUT, no_session, &[], Vec::new()).await?;
     match answer.status {
@@ -149,18 +168,15 @@ pub(crate) async fn obstacles(consul: &Cluster) -> Result<Vec<Finding>, Error> {
     holders.dedup();
     if !holders.is_empty() {
         add(
-            Severity::Warning,
+            Severity::Info,
             &format!(
-                "a moved host can neither hold locks nor write keys; these have sessions: {}",
+                "the locks of a host end when it is swapped, so move leaders last; these have sessions: {}",
                 holders.join(", ")
             ),
         );
     }
     if pairing(consul).await?.is_empty() {
-        add(
-            Severity::Info,
-            &format!("store a random value in the key {} before the snapshot", pairing_key()),
-        );
+        add(Severity::Info, &format!("store a random value in the key {PAIRING_KEY} before the snapshot"));
     }
     if profile.acls {
         add(Severity::Info, &format!("its token needs this policy: {POLICY}"));

@@ -10,7 +10,10 @@ use types::{
 #[expect(clippy::wildcard_enum_match_arm, reason = "the cost of other commands is learned")]
 pub(super) fn class_of(command: &Command) -> Option<Write> {
     match command {
-        Command::RestoreChunk { .. } | Command::RestoreCommit { .. } | Command::RestoreAbort => None,
+        Command::RestoreChunk { .. }
+        | Command::RestoreCommit { .. }
+        | Command::RestoreAbort
+        | Command::Migration(_) => None,
         Command::Kv { op, .. } if !matches!(op, KvOp::DeleteTree { .. }) => Some(Write::Key),
         _ => Some(Write::Other),
     }

@@ -257,6 +257,17 @@ impl SessionPort for MockAgent {
     }
 }
 
+impl MigrationPort for MockAgent {
+    fn migrate(
+        &self,
+        dc: Option<Str>,
+        _token: SecretToken,
+        _request: rpc::migration::MigrationRequest,
+    ) -> PortFuture<'_, rpc::migration::MigrationAnswer> {
+        other(dc.as_deref(), rpc::migration::MigrationAnswer::Phase(rpc::migration::Phase::None))
+    }
+}
+
 impl SnapshotPort for MockAgent {
     fn snapshot(
         &self,

@@ -20,7 +20,7 @@ pub(crate) static COMMAND: Command = Command {
             objects, config entries and prepared queries from Consul, the source, to Praetor.\n\
             It deletes from Praetor those that Consul lacks. Run it on several hosts: one has\n\
             the lock, and the others stand by. Praetor's servers must have the destination's\n\
-            token in acl.tokens.migration_bridge.",
+            token in acl.tokens.migration_bridge. It exits after `migrate finish`.",
     flags: &with_sides::<1, 17>([Flag::new(
         "exclude",
         Kind::List,
@@ -43,8 +43,12 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             Cluster::new(role, settings, tasks.clone())
                 .map_err(|e| Failure::new(format!("Error connecting to the {role}: {e}")))
         };
-        let (consul, praetor) = (&connect("source", source)?, &connect("destination", dest)?);
-        let clusters = Clusters { consul, praetor, praetor_anonymous: &connect("destination", anonymous)? };
+        let local = |settings| connect("destination", settings).map(Cluster::without_forwarding);
+        let clusters = Clusters {
+            consul: &connect("source", source)?,
+            praetor: &local(dest)?,
+            praetor_anonymous: &local(anonymous)?,
+        };
         let mut signals = Signals::new().map_err(Failure::new)?;
         let stop = async {
             signals.next().await;

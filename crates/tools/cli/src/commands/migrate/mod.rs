@@ -3,6 +3,7 @@
 pub(super) mod bridge;
 pub(super) mod check;
 pub(super) mod copy;
+pub(super) mod finish;
 mod sides;
 pub(super) mod status;
 

@@ -1,0 +1,162 @@
+//! The end of a migration: takes from Consul's state what Consul has owned, and keeps the agents' catalog and the CA.
+
+use crate::{
+    catalog,
+    changes::{ApplyCtx, ChangeSet},
+    scope::Scope,
+    store::{
+        Store,
+        nodes::{NodeRow, RowKey},
+    },
+};
+use std::sync::Arc;
+use types::{
+    Str, Tenancy,
+    command::{Deregister, Register},
+    entry::ConfigEntry,
+    format::Rules,
+    migration::{Finish, MIRROR_KEY, MIRRORED_HEALTH},
+    record::{HealthCheck, NodeService, SERF_HEALTH, Session},
+};
+
+fn is_mirror(row: &NodeRow) -> bool {
+    row.node.meta.as_ref().is_some_and(|meta| meta.contains_key(MIRROR_KEY))
+}
+
+fn has_agent(row: &NodeRow) -> bool {
+    row.checks.contains_key(&RowKey::new(&Tenancy::default(), SERF_HEALTH))
+}
+
+/// The registrations that make `row`: the node, each service, and then the checks.
+fn registrations(row: &NodeRow) -> impl Iterator<Item = Register> {
+    let node = Register {
+        datacenter: row.node.datacenter.clone(),
+        id: row.node.id.clone(),
+        node: row.node.name.clone(),
+        address: row.node.address.clone(),
+        tagged_addresses: row.node.tagged_addresses.clone(),
+        node_meta: row.node.meta.clone(),
+        locality: row.node.locality.clone(),
+        ..Register::default()
+    };
+    let checks = row.checks.values().map(|check| HealthCheck::clone(check)).collect();
+    let last = Register { checks, ..node.clone() };
+    let services = row.services.values().map(|service| Some(Box::new(NodeService::clone(service))));
+    services.map(move |service| Register { service, ..node.clone() }).chain([last])
+}
+
+impl Store {
+    /// How far `migrate finish` has come, if it was ever run.
+    pub fn finish(&self) -> Option<&Finish> {
+        self.finish.as_ref()
+    }
+
+    /// The last change of ACLs, config entries or prepared queries, which the bridge copies.
+    pub fn copied_index(&self) -> u64 {
+        let entries = self.entries.iter().map(|(_, table)| table.index());
+        entries.chain(self.acl.state.changed).fold(self.queries.index, u64::max)
+    }
+
+    pub(crate) fn set_finish(&mut self, finish: Finish) -> Result<(), Str> {
+        if self.finish == Some(Finish::Done) {
+            return Err("the migration is finished".into());
+        }
+        self.finish = Some(finish);
+        Ok(())
+    }
+
+    /// Keys and sessions keep their IDs and indexes, so that locks and check-and-set operations go on. The caller wakes all queries.
+    ///
+    /// # Errors
+    /// Nothing was changed.
+    pub(crate) fn take_over(&mut self, ctx: &ApplyCtx, consul: Self) -> Result<(), Str> {
+        if !matches!(self.finish, Some(Finish::Running { .. })) {
+            return Err("migrate finish is not running".into());
+        }
+        let (mut next, changes) = (self.clone(), &mut ChangeSet::new());
+        next.take_external_nodes(ctx, &consul, changes)?;
+        next.take_entries(ctx, &consul, changes);
+        (next.kv, next.histories, next.replicas) = (consul.kv, consul.histories, consul.replicas);
+        (next.sessions, next.queries, next.acl) = (consul.sessions, consul.queries, consul.acl);
+        next.acl.state.server_secret = self.server_secret().clone();
+        next.adopt_sessions(ctx, changes);
+        next.begin(ctx, changes).refresh_instances();
+        next.finish = Some(Finish::Done);
+        *self = next;
+        Ok(())
+    }
+
+    fn default_nodes(&self) -> Vec<Arc<NodeRow>> {
+        let table = self.catalog.nodes.get(&Scope::local(&Tenancy::default()).of_nodes());
+        table.into_iter().flat_map(|table| table.rows.values().cloned()).collect()
+    }
+
+    /// Removes all mirrors, and registers Consul's external nodes as Consul has them, with the definitions of their checks.
+    fn take_external_nodes(
+        &mut self,
+        ctx: &ApplyCtx,
+        consul: &Self,
+        changes: &mut ChangeSet,
+    ) -> Result<(), Str> {
+        for row in self.default_nodes().iter().filter(|row| is_mirror(row)) {
+            let request = Deregister { node: row.node.name.clone(), ..Deregister::default() };
+            self.edit(ctx, changes, |edit| catalog::deregister(edit, &request))?;
+        }
+        for row in consul.default_nodes().iter().filter(|row| !is_mirror(row) && !has_agent(row)) {
+            let node = &row.node;
+            if self.node_row(&node.tenancy, &node.peer, &node.name).is_some_and(has_agent) {
+                continue;
+            }
+            for request in registrations(row) {
+                self.edit(ctx, changes, |edit| catalog::register(edit, &request, Rules::Revised))
+                    .map_err(|why| Str::from(format!("the external node {}: {why}", node.name)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The bridge's copy may lack the last changes.
+    fn take_entries(&mut self, ctx: &ApplyCtx, consul: &Self, changes: &mut ChangeSet) {
+        let all = |store: &Self| -> Vec<ConfigEntry> {
+            store
+                .entries
+                .iter()
+                .flat_map(|(_, table)| table.list(None))
+                .map(|entry| ConfigEntry::clone(entry))
+                .collect()
+        };
+        let is_gone = |entry: &ConfigEntry| {
+            consul.entry_table(&entry.tenancy).is_none_or(|table| table.get(&entry.key()).is_none())
+        };
+        let gone = Vec::from_iter(
+            all(self).into_iter().filter(is_gone).map(|entry| (entry.tenancy.clone(), entry.key())),
+        );
+        self.replicate_entries(ctx.index, &all(consul), &gone, changes);
+    }
+
+    /// Binds the sessions to this catalog's checks, and ends those whose node or checks have failed here.
+    fn adopt_sessions(&mut self, ctx: &ApplyCtx, changes: &mut ChangeSet) {
+        let all = Vec::from_iter(self.sessions.iter().flat_map(|(_, table)| table.rows().values().cloned()));
+        let mut adopted = Vec::with_capacity(all.len());
+        for session in all {
+            let mut session = Session::clone(&session);
+            for id in session.node_checks.iter_mut().filter(|id| *id == MIRRORED_HEALTH) {
+                *id = SERF_HEALTH.into();
+            }
+            let (table, session) =
+                (self.sessions.get_mut(&Scope::local(&session.tenancy)), Arc::new(session));
+            table.remove(ctx.index, &session.id, changes);
+            table.insert(ctx.index, session.clone(), changes);
+            adopted.push(session);
+        }
+        for session in &adopted {
+            let broken = self.update_session_checks(ctx, session, changes);
+            self.end_broken_sessions(ctx, broken, changes);
+        }
+        for session in adopted {
+            if self.healthy_node_of(&session).is_err() {
+                self.end_session(ctx, &session.tenancy, &session.id, changes);
+            }
+        }
+    }
+}

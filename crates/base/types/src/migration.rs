@@ -1,0 +1,44 @@
+//! The end of a migration from Consul, in which the servers take over what Consul has owned.
+
+use crate::Str;
+use serde::{Deserialize, Serialize};
+
+/// The format version that this module's types require.
+pub const FORMAT: u8 = 6;
+/// The node metadata that names the cluster from which a node is mirrored.
+pub const MIRROR_KEY: &str = "praetor-mirror-of";
+/// The ID of `serfHealth` in a mirror. A leader deregisters a node that has that check and is not a member.
+pub const MIRRORED_HEALTH: &str = "mirroredSerfHealth";
+
+/// How far `migrate finish` has come. Nothing is stored before it is first run.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Finish {
+    /// Whichever server leads works on it.
+    Running {
+        /// Whether to drop the records of Consul that cannot be converted.
+        allow_loss: bool,
+    },
+    /// It was given up for this reason, and Consul still owns the data.
+    Failed(Str),
+    /// This cluster owns the data.
+    Done,
+}
+
+/// Changes the [`Finish`]. Each is refused once that is done.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum MigrationCommand {
+    /// Starts it.
+    Begin {
+        /// As in [`Finish::Running`].
+        allow_loss: bool,
+    },
+    /// Gives it up.
+    Fail(Str),
+    /// Takes what Consul owns from the snapshot that is staged as for a restore, and keeps the rest of the state.
+    TakeOver {
+        /// The restore.
+        id: Str,
+        /// How many chunks it has.
+        chunks: u32,
+    },
+}

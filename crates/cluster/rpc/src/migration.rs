@@ -1,0 +1,108 @@
+//! Messages about a migration from Consul.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use types::Str;
+
+/// What an agent asks the servers during a migration.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum MigrationRequest {
+    /// Asks the leader for the [`Phase`].
+    Phase,
+    /// Has the leader start to take over from Consul. Answers with the phase.
+    Finish {
+        /// Whether to drop the records of Consul that cannot be converted.
+        allow_loss: bool,
+    },
+    /// Has any server send a client's request to Consul, with the client's token.
+    Forward(Box<HttpCall>),
+}
+
+/// The answer to a [`MigrationRequest`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum MigrationAnswer {
+    /// The phase.
+    Phase(Phase),
+    /// Consul's response.
+    Forwarded(HttpReply),
+    /// This cluster owns the data, and Consul has not applied the request.
+    NotForwarded,
+}
+
+/// Who answers for the data that Consul owns during a migration.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Phase {
+    /// There is no migration.
+    None,
+    /// Writes are refused, and reads are answered from the bridge's copy.
+    Refusing,
+    /// Consul does.
+    Forwarding,
+    /// Consul does until it is frozen. Writes then wait for this cluster.
+    Finishing,
+    /// Consul does, because `migrate finish` has failed for this reason.
+    Failed(Str),
+    /// This cluster does.
+    Finished,
+}
+
+/// A request of Consul's HTTP API.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct HttpCall {
+    /// The method.
+    pub method: Str,
+    /// The path, percent-encoded.
+    pub path: Str,
+    /// The query string, without the token, the datacenter and the wait.
+    pub query: Str,
+    /// The body.
+    pub body: Bytes,
+    /// What it does.
+    pub effect: Effect,
+}
+
+/// Paths and bodies hold session IDs and secrets.
+impl std::fmt::Debug for HttpCall {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HttpCall").field("effect", &self.effect).finish_non_exhaustive()
+    }
+}
+
+/// What an [`HttpCall`] does, which decides whether it may be repeated and how long it may take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Effect {
+    /// It may change data.
+    Write,
+    /// It renews a session, which is harmless to repeat.
+    Renewal,
+    /// It reads.
+    Read {
+        /// Whether old data will do.
+        is_stale: bool,
+        /// For a blocking query, its `wait`, if it has one.
+        blocks: Option<Option<Duration>>,
+    },
+}
+
+/// A response of Consul.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct HttpReply {
+    /// The status.
+    pub status: u16,
+    /// The headers, with names in lower case.
+    pub headers: Vec<(Str, Str)>,
+    /// The body.
+    pub body: Bytes,
+}
+
+impl std::fmt::Debug for HttpReply {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HttpReply").field("status", &self.status).finish_non_exhaustive()
+    }
+}
+
+/// Whether a response says that a rate limit has refused the request, which is how a frozen Consul answers writes. It was not applied.
+pub fn is_rate_limited(status: u16, body: &[u8]) -> bool {
+    matches!(status, 429 | 503) && String::from_utf8_lossy(body).contains("rate limit")
+}

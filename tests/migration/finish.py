@@ -1,0 +1,167 @@
+"""Forwards requests to Consul, and then takes its data over while a client writes, holds a lock and watches."""
+
+from __future__ import annotations
+
+import base64
+import json
+import signal
+import subprocess
+import threading
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+from pair import ADDRESSES, ROOT, Pair, api, request, wait_for
+from steps import findings, healthy, mirrors, run_host
+
+OPERATIONS_MAX = 64
+
+
+def forward(pair: Pair) -> None:
+    settings = {"consul_addresses": ["https://127.0.9.9:8501", pair.env["OLD"]], "ca_file": pair.env["CONSUL_CACERT"]}
+    fails(pair, "no migration.consul_addresses")
+    (pair.root / "new.d/forward.json").write_text(json.dumps({"migration": settings}))
+    api("new", "PUT", "agent/reload")
+    assert api("db", "GET", "operator/migration")["Phase"] == "forwarding"
+    wait_for("a restart of the bridge", lambda: "another phase" in pair.log("first"))
+    wait_for("a bridge", lambda: "Current" in (pair.state("first"), pair.state("second")))
+
+
+def fails(pair: Pair, why: str) -> None:
+    done = subprocess.run(["praetor", "migrate", "finish", f"-http-addr={ADDRESSES['db']}:8500"], env=pair.env, capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and why in done.stderr, done.stderr
+
+
+def watch(host: str, key: str, index: int) -> tuple[int, object]:
+    asked = urllib.request.Request(f"http://{ADDRESSES[host]}:8500/v1/kv/{key}?raw&index={index}&wait=2m", headers={"X-Consul-Token": ROOT})
+    with urllib.request.urlopen(asked, timeout=150) as answer:
+        return int(answer.headers["X-Consul-Index"]), json.loads(answer.read())
+
+
+def shares_keys_and_locks() -> None:
+    for writer, reader in [("db", "web"), ("web", "db"), ("new", "db")]:
+        assert api(writer, "PUT", "kv/a%20b%3F/c", writer) is True
+        assert api(reader, "GET", "kv/a%20b%3F/c?raw") == writer
+    with ThreadPoolExecutor(1) as pool:
+        woken = pool.submit(watch, "db", "a%20b%3F/c", watch("db", "a%20b%3F/c", 0)[0])
+        api("web", "PUT", "kv/a%20b%3F/c", "next")
+        assert woken.result()[1] == "next"
+    sessions = {host: api(host, "PUT", "session/create", {"LockDelay": "1ms"})["ID"] for host in ("db", "web")}
+    assert [api(host, "PUT", f"kv/lock?acquire={session}") for host, session in sessions.items()] == [True, False]
+    (shown,) = api("db", "PUT", f"session/renew/{sessions['db']}")
+    assert (shown["Node"], shown["NodeChecks"]) == ("db", ["serfHealth"]), shown
+    assert api("db", "PUT", "txn", [{"KV": {"Verb": "check-session", "Key": "lock", "Session": sessions["db"]}}])["Results"]
+    for session in sessions.values():
+        api("db", "PUT", f"session/destroy/{session}")
+    assert request("db", "PUT", f"session/renew/{sessions['db']}")[0] == 404
+
+
+def keeps_access_rules() -> None:
+    api("db", "PUT", "acl/policy", {"Name": "one", "Rules": 'key "one" { policy = "write" }'})
+    token = api("db", "PUT", "acl/token", {"Policies": [{"Name": "one"}]})["SecretID"]
+    assert [request(host, "GET", "acl/token/self", token=token)[0] for host in ("old", "new")] == [200, 200]
+    assert [request("db", "PUT", f"kv/{key}", 1, token=caller)[0] for key, caller in [("one", token), ("two", token), ("one", "")]] == [200, 403, 403]
+    api("db", "PUT", "config", {"Kind": "service-defaults", "Name": "x"})
+    assert api("old", "GET", "config/service-defaults/x") and api("db", "GET", "config/service-defaults/x")
+    mixed = [{"KV": {"Verb": "set", "Key": "k"}}, {"Node": {"Verb": "get", "Node": {"Node": "db"}}}]
+    for method, path, body in [("PUT", "kv/k?ttl=1m", 1), ("PUT", "txn", mixed), ("GET", "changes/kv/", None), ("PUT", "namespace", {"Name": "team"})]:
+        status, text = request("db", method, path, body)
+        assert status in (400, 500) and "Consul owns this data" in text, f"{method} {path}: {status} {text}"
+
+
+def refuses_too_early(pair: Pair) -> None:
+    fails(pair, "Consul clients remain in dc1: web")
+    pair.stop("web-sidecar")
+    pair.stop("web", signal.SIGINT)
+    run_host(pair, "web", "new")
+    wait_for("web in Consul", lambda: "web" in mirrors("old"))
+    (session,) = [one["ID"] for one in api("old", "GET", "session/node/old") if not one["Name"]]
+    fails(pair, "sessions remain on Consul's agents: old")
+    api("old", "PUT", f"session/destroy/{session}")
+    fails(pair, "accept writes after a reload")
+    assert api("db", "PUT", "kv/still", 1) and api("old", "GET", "kv/still?raw") == 1
+
+
+def fill(keys: int) -> None:
+    value = base64.b64encode(b"x" * 100).decode()
+
+    def write(first: int) -> None:
+        api("old", "PUT", "txn", [{"KV": {"Verb": "set", "Key": f"many/{key}", "Value": value}} for key in range(first, min(first + OPERATIONS_MAX, keys))])
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(write, range(0, keys, OPERATIONS_MAX)))
+
+
+def count(stop: threading.Event, session: str) -> tuple[int, float]:
+    """Raises a counter by check-and-set, and renews a session. No request may fail. Returns the count and the longest round."""
+    value, longest = 0, 0.0
+    while not stop.is_set():
+        began = time.monotonic()
+        (entry,) = api("db", "GET", "kv/count")
+        assert json.loads(base64.b64decode(entry["Value"])) == value
+        value += 1
+        assert api("db", "PUT", f"kv/count?cas={entry['ModifyIndex']}", value) is True
+        api("db", "PUT", f"session/renew/{session}")
+        longest = max(longest, time.monotonic() - began)
+    return value, longest
+
+
+def follow() -> None:
+    """Returns once the watched key is `last`. Its index must never fall."""
+    index, value = watch("web", "watched", 0)
+    while value != "last":
+        later, value = watch("web", "watched", index)
+        assert later >= index
+        index = later
+
+
+def finishes(pair: Pair, keys: int) -> None:
+    fill(keys)
+    check = {"CheckID": "port", "Name": "port", "Status": "passing", "Definition": {"TCP": "127.0.0.1:9001", "Interval": "1h"}}
+    api("old", "PUT", "catalog/register", {"Node": "outside", "Address": "127.0.0.1", "Service": {"Service": "ext"}, "Check": check})
+    query = api("db", "POST", "query", {"Name": "q", "Service": {"Service": "db"}})["ID"]
+    session = api("db", "PUT", "session/create", {"TTL": "30s"})["ID"]
+    assert api("db", "PUT", f"kv/lock?acquire={session}") is True
+    api("db", "PUT", "kv/count", 0)
+    api("db", "PUT", "kv/watched", "first")
+    (lock,) = api("db", "GET", "kv/lock")
+    stop = threading.Event()
+    with ThreadPoolExecutor(2) as pool:
+        counter, watcher = pool.submit(count, stop, session), pool.submit(follow)
+        try:
+            pair.step("freeze")
+            assert pair.step("finish").startswith("Finished")
+            taken = api("db", "GET", "kv/count?raw")
+            wait_for("a write after the end", lambda: counter.done() or api("db", "GET", "kv/count?raw") > taken)
+            api("db", "PUT", "kv/watched", "last")
+        except BaseException:
+            # It ends the watcher.
+            pair.stop("web")
+            raise
+        finally:
+            stop.set()
+        value, pause = counter.result()
+        watcher.result()
+    print(f"| Longest pause of a writer during `migrate finish`, with {keys:,} keys | {pause:.1f} s |")
+    assert "rate limit" in request("old", "PUT", "kv/count", 0)[1]
+    assert [pair.processes.pop(bridge).wait(60) for bridge in ("first", "second")] == [0, 0]
+    pair.stop("old")
+    pair.stop("new")
+    pair.resume("new", "new")
+    assert pair.step("finish").startswith("Finished")
+    assert wait_for("the count", lambda: api("db", "GET", "kv/count?raw")) == value and api("db", "GET", "kv/lock") == [lock]
+    assert not keys or len(api("db", "GET", "kv/many/?keys")) == keys
+    assert api("db", "GET", f"session/info/{session}")[0]["NodeChecks"] == ["serfHealth"]
+    assert api("db", "GET", f"query/{query}/execute")["Nodes"]
+    assert not mirrors("new") and healthy("db", "ext") == ["outside"] and healthy("db", "consul") == ["new"]
+    assert api("db", "GET", "health/node/outside")[0]["Definition"]["TCP"] == "127.0.0.1:9001"
+    assert "bridge-failing" not in findings()
+
+
+def forward_and_finish(pair: Pair, keys: int) -> None:
+    """`db` runs Praetor, and `web` Consul."""
+    forward(pair)
+    shares_keys_and_locks()
+    keeps_access_rules()
+    refuses_too_early(pair)
+    finishes(pair, keys)
