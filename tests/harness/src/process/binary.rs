@@ -43,8 +43,9 @@ pub fn packaging_environment() -> Vec<(&'static str, &'static str)> {
 /// The directory of the profile that this process was built in, such as `target/debug`.
 fn profile_directory() -> PathBuf {
     let own = std::env::current_exe().expect("a process knows its executable");
-    let mut directories = own.ancestors().skip(1);
-    directories.find(|dir| !dir.ends_with("deps") && !dir.ends_with("examples")).unwrap_or(&own).to_owned()
+    // A test is in `build/PACKAGE/HASH/out` below it.
+    let levels = if own.with_file_name("").ends_with("out") { 5 } else { 1 };
+    own.ancestors().skip(levels).find(|dir| !dir.ends_with("examples")).unwrap_or(&own).to_owned()
 }
 
 /// Whether cargo was given a target triple, which adds a level to the path of its output.
