@@ -3,6 +3,7 @@
 use crate::{
     context::Ctx,
     error::HttpError,
+    handlers::validate_written_key,
     options,
     reply::{Content, Reply},
 };
@@ -13,7 +14,11 @@ use rpc::migration::{Effect, HttpCall, HttpReply, MigrationAnswer, MigrationRequ
 use runtime::Shutdown;
 use serde_json::json;
 use std::sync::atomic::Ordering;
-use types::{RequestError, Str, error::text::forwarding_datacenter, txn::TxnOp};
+use types::{
+    RequestError, Str,
+    error::text::forwarding_datacenter,
+    txn::{KvVerb, TxnOp},
+};
 
 /// How often a request is routed again after a refusal. The second time is for the primary datacenter, or for a server that lags.
 pub(crate) const ATTEMPTS_MAX: u8 = 2;
@@ -69,10 +74,19 @@ fn call(ctx: &Ctx<'_>, path: &str, mut body: Bytes) -> Option<HttpCall> {
             if !ops.iter().all(|op| matches!(op, TxnOp::Kv { .. }) && op.owner().is_default()) {
                 return None;
             }
+            for op in &ops {
+                if let TxnOp::Kv { verb: KvVerb::Set | KvVerb::Cas | KvVerb::Lock, key, .. } = op {
+                    validate_written_key(ctx, key).ok()?;
+                }
+            }
             if ops.iter().any(TxnOp::writes) { Effect::Write } else { read(false) }
         }
         "/v1/session/create" => {
             body = session(ctx, &body)?;
+            Effect::Write
+        }
+        _ if path.starts_with("/v1/kv/") && *ctx.method == Method::PUT && !ctx.params.has("release") => {
+            validate_written_key(ctx, ctx.tail).ok()?;
             Effect::Write
         }
         _ if path.starts_with("/v1/session/renew/") => Effect::Renewal,

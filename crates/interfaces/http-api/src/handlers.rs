@@ -62,6 +62,7 @@ use crate::{
     },
 };
 use ::acl::{Level, Resource};
+pub(crate) use kv::validate_written_key;
 pub use snapshot::unpack_snapshot;
 
 const fn wait(f: WaitFn) -> Handler {

@@ -273,3 +273,6 @@ impl Service {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

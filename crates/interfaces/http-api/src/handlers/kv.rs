@@ -131,7 +131,7 @@ fn ttl_ms(ctx: &Ctx<'_>) -> Result<Option<u64>, HttpError> {
 }
 
 /// Refuses a key that is unsafe as a path, if the agent is configured to. Only writes are checked, so that no stored key is out of reach.
-pub(super) fn validate_written_key(ctx: &Ctx<'_>, key: &str) -> Result<(), HttpError> {
+pub(crate) fn validate_written_key(ctx: &Ctx<'_>, key: &str) -> Result<(), HttpError> {
     if !ctx.config.validate_kv_keys {
         return Ok(());
     }

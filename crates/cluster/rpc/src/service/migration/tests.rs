@@ -1,0 +1,117 @@
+use super::*;
+use crate::{
+    Consensus as _, Reader as _,
+    migration::HttpReply,
+    service::world::{World, put},
+};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+use types::{Tenancy, query::QueryOptions};
+
+const LATENCY: Duration = Duration::from_millis(100);
+
+/// Answers each request with this status after [`LATENCY`], and records its token.
+struct Consul(u16, Mutex<Vec<SecretToken>>);
+
+impl ConsulServers for Consul {
+    fn send<'a>(
+        &'a self,
+        token: &'a SecretToken,
+        _: &'a HttpCall,
+        wait: Duration,
+    ) -> BoxFuture<'a, Result<HttpReply, RequestError>> {
+        self.1.lock().push(token.clone());
+        Box::pin(async move {
+            sleep(LATENCY + wait).await;
+            Ok(HttpReply { status: self.0, headers: Vec::new(), body: "rate limit exceeded".into() })
+        })
+    }
+}
+
+async fn start(status: u16) -> (World, Arc<Consul>) {
+    let (world, consul) = (World::start().await, Arc::new(Consul(status, Mutex::default())));
+    for server in &world.servers["dc1"] {
+        server
+            .service
+            .set_migration(Migration { bridge: SecretToken::new("bridge"), consul: Some(consul.clone()) });
+    }
+    (world, consul)
+}
+
+async fn ask(service: &Service, request: MigrationRequest) -> Result<MigrationAnswer, RequestError> {
+    service.migrate(None, &SecretToken::new("caller"), request).await
+}
+
+fn call(effect: Effect) -> MigrationRequest {
+    let (method, path) = ("PUT".into(), "/v1/kv/k".into());
+    MigrationRequest::Forward(Box::new(HttpCall { method, path, query: "".into(), body: "".into(), effect }))
+}
+
+async fn begin(world: &World) {
+    let begun = ask(&world.dc1(1).service, MigrationRequest::Finish { allow_loss: false }).await;
+    assert_eq!(begun, Ok(MigrationAnswer::Phase(Phase::Finishing)));
+}
+
+async fn take_over(world: &World, after: Duration) {
+    sleep(after).await;
+    let data = catalog::snapshot::Writer::of_state(Store::new()).flatten().collect();
+    let take_over = Command::Migration(MigrationCommand::TakeOver { id: "r".into(), chunks: 1 });
+    for command in [Command::RestoreChunk { id: "r".into(), at: 0, data }, take_over] {
+        world.dc1(0).consensus.propose(command).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn exactly_one_of_the_bridge_and_other_callers_may_write() {
+    let (world, _) = start(200).await;
+    let client = world.client([2, 1, 0]);
+    let may = async |token| {
+        let token = SecretToken::new(token);
+        let query = Query::KvGet { tenancy: Tenancy::default(), key: "k".into() };
+        let read =
+            client.query(query, QueryOptions { token: token.clone(), ..QueryOptions::default() }).await;
+        (read.is_ok(), client.submit(None, &token, put("k", 1)).await.is_ok())
+    };
+    assert_eq!(
+        [may("bridge").await, may("other").await, may("").await],
+        [(true, true), (false, false), (false, false)]
+    );
+    begin(&world).await;
+    assert_eq!([may("bridge").await, may("other").await], [(true, false), (false, false)]);
+    take_over(&world, Duration::ZERO).await;
+    assert_eq!([may("bridge").await, may("other").await], [(true, false), (true, true)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_answer_of_consul_counts_after_the_take_over() {
+    let read = |blocks| Effect::Read { is_stale: false, blocks };
+    for (effect, status, expected) in [
+        (Effect::Write, 200, Err(RequestError::Unknown)),
+        (Effect::Write, 503, Ok(MigrationAnswer::NotForwarded)),
+        (Effect::Renewal, 200, Ok(MigrationAnswer::NotForwarded)),
+        (read(None), 200, Ok(MigrationAnswer::NotForwarded)),
+        (read(Some(None)), 200, Ok(MigrationAnswer::NotForwarded)),
+    ] {
+        let (world, consul) = start(status).await;
+        let (client, began) = (world.client([2, 1, 0]), Instant::now());
+        begin(&world).await;
+        let (answer, ()) = tokio::join!(ask(&client, call(effect)), take_over(&world, LATENCY / 2));
+        assert_eq!(answer, expected, "{effect:?}");
+        assert!(began.elapsed() < 2 * LATENCY, "{effect:?} has waited");
+        assert_eq!(ask(&client, call(effect)).await, Ok(MigrationAnswer::NotForwarded));
+        assert_eq!(*consul.1.lock(), [SecretToken::new("caller")]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_consul_holds_a_write_only_while_finishing() {
+    let (world, _) = start(503).await;
+    let (client, began) = (world.client([2, 1, 0]), Instant::now());
+    let is_refused = async || matches!(ask(&client, call(Effect::Write)).await, Ok(MigrationAnswer::Forwarded(reply)) if reply.status == 503);
+    assert!(is_refused().await && began.elapsed() < HELD_WRITE_INTERVAL);
+    begin(&world).await;
+    assert!(is_refused().await && began.elapsed() >= HELD_WRITE_TIMEOUT);
+    let (answer, ()) =
+        tokio::join!(ask(&client, call(Effect::Write)), take_over(&world, HELD_WRITE_TIMEOUT / 2));
+    assert_eq!(answer, Ok(MigrationAnswer::NotForwarded));
+}
