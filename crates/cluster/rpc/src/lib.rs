@@ -63,14 +63,15 @@ pub use hub::ViewHub;
 pub use limits::RateLimits;
 pub use poll::{Pace, Poller};
 pub use pool::Pool;
-pub use ports::{Authority, Contact, Observer, Reader, ServerTasks, SharedResponse, Version, Writer};
+pub use ports::{
+    Authority, Contact, Migration, Observer, Reader, ServerTasks, SharedResponse, Version, Writer,
+};
 pub use readiness::Readiness;
 pub use renewals::Renewals;
 pub use script::Script;
 pub use servers::ServerList;
 pub use service::{
-    AsServer, Migration, PROBE_TIMEOUT, Restore, RestoreError, ServerSide, Service, name_of_query,
-    request_tenancy,
+    AsServer, PROBE_TIMEOUT, Restore, RestoreError, ServerSide, Service, name_of_query, request_tenancy,
 };
 pub use service_config::ServiceConfig;
 pub use streams::{StreamLevels, Streams};

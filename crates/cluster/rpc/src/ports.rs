@@ -127,6 +127,15 @@ pub trait ConsulServers: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<HttpReply, RequestError>>;
 }
 
+/// A server's settings for a migration.
+#[derive(Default)]
+pub struct Migration {
+    /// The token that alone may write what Consul owns. With an empty one, there is no migration.
+    pub bridge: SecretToken,
+    /// Where to forward requests for that data.
+    pub consul: Option<Arc<dyn ConsulServers>>,
+}
+
 /// Tells what is wrong with an agent.
 pub trait Observer: Send + Sync + 'static {
     /// This agent's observation as JSON, with only what `reader` may see.

@@ -61,7 +61,6 @@ use crate::{
 use arc_swap::ArcSwap;
 pub use as_server::AsServer;
 pub use callers::name_of_query;
-pub use migration::Migration;
 pub use observations::PROBE_TIMEOUT;
 use overload::{Governor, current};
 use rand::RngExt as _;
@@ -118,7 +117,7 @@ pub struct Service {
     access: Access,
     learned: resolve_token::Learned,
     replication: ArcSwap<SecretToken>,
-    migration: ArcSwap<Migration>,
+    migration: ArcSwap<ports::Migration>,
     /// Notified when this server has started `migrate finish`.
     finish_began: watch::Sender<()>,
     /// Notified repeatedly while this server is cut off from its leader.

@@ -9,7 +9,7 @@ use crate::{
     envelope::{Body, Envelope},
     message::Response,
     migration::{Effect, HttpCall, MigrationAnswer, MigrationRequest, Phase, is_rate_limited},
-    ports::{ConsulServers, Writer as _},
+    ports::{Migration, Writer as _},
 };
 use catalog::Store;
 use runtime::BoxFuture;
@@ -36,15 +36,6 @@ const BRIDGE_REFUSAL: &str = "the bridge may not write once migrate finish has b
 const HELD_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often such a write is sent again, in case that the refusal had another cause.
 const HELD_WRITE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A server's settings for a migration.
-#[derive(Default)]
-pub struct Migration {
-    /// The token that alone may write what Consul owns. With an empty one, there is no migration.
-    pub bridge: SecretToken,
-    /// Where to forward requests for that data.
-    pub consul: Option<Arc<dyn ConsulServers>>,
-}
 
 impl Migration {
     fn phase(&self, store: &Store) -> Phase {

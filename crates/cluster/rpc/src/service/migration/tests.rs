@@ -2,6 +2,7 @@ use super::*;
 use crate::{
     Consensus as _, Reader as _,
     migration::HttpReply,
+    ports::ConsulServers,
     service::world::{World, put},
 };
 use parking_lot::Mutex;
