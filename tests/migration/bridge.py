@@ -3,8 +3,6 @@
 It runs in network and PID namespaces of its own, without a route out.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal
@@ -19,7 +17,19 @@ from pathlib import Path
 from finish import forward_and_finish
 from load import measure
 from pair import Pair, api, request, wait_for
-from steps import OTHER, PORTS, Greeter, findings, healthy, intend, mirrors, move, reaches_other, run_host, set_up
+from steps import (
+    OTHER,
+    PORTS,
+    Greeter,
+    findings,
+    healthy,
+    intend,
+    mirrors,
+    move,
+    reaches_other,
+    run_host,
+    set_up,
+)
 
 
 def changes_cross() -> None:

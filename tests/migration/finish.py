@@ -1,7 +1,5 @@
 """Forwards requests to Consul, and then takes its data over while a client writes, holds a lock and watches."""
 
-from __future__ import annotations
-
 import base64
 import json
 import signal

@@ -1,7 +1,5 @@
 """Measures the bridge's lag and its load on Consul, with a large catalog."""
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

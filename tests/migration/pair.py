@@ -1,7 +1,5 @@
 """A datacenter of Consul and one of Praetor with the same name, ACLs and TLS. Each host has its own loopback address."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The first steps of docs/how-to/migration-bridge.md, with two hosts whose services call each other."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket
