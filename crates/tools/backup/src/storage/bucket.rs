@@ -150,7 +150,11 @@ fn client(settings: &config::Bucket) -> Result<Box<dyn Store>, Error> {
             Box::new(builder.with_container_name(name).with_endpoint(endpoint.clone()).build()?)
         }
         Provider::Google { credentials_file, gcloud_file } => {
-            let mut builder = GoogleCloudStorageBuilder::new().with_client_options(http).with_retry(retry);
+            // Backups are deleted singly, and compatible services lack the batch API.
+            let mut builder = GoogleCloudStorageBuilder::new()
+                .with_disable_bulk_delete(true)
+                .with_client_options(http)
+                .with_retry(retry);
             let file = credentials_file.as_ref().or(gcloud_file.as_ref());
             if let Some(credentials) = file.and_then(|file| credentials::google(file.as_ref())) {
                 builder = builder.with_credentials(credentials);
