@@ -545,7 +545,10 @@ fn checks_pass_through_proxies_and_faults_are_found() -> Result<()> {
 fn proxies_are_configured_over_tls() -> Result<()> {
     let envoy = envoy()?;
     let dir = harness::scratch("test-")?;
-    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
+    // Envoy refuses a P-384 certificate, which is rcgen's default.
+    let signing_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let params = rcgen::CertificateParams::new(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
+    let own = rcgen::CertifiedKey { cert: params.self_signed(&signing_key)?, signing_key };
     let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
     std::fs::write(&cert, own.cert.pem())?;
     std::fs::write(&key, own.signing_key.serialize_pem())?;
