@@ -118,7 +118,7 @@ async fn freeze(consul: &Consul, servers: &[Server<'_>]) -> Result<(), Stop> {
         });
         let open: Vec<_> = join_all(reloads).await.into_iter().collect::<Result<_, _>>()?;
         none_of(
-            "these servers of Consul accept writes after a reload, so their files do not enforce a limits.request_limits.write_rate of 0",
+            "these servers of Consul accept writes after a reload, so their files do not enforce a limits.request_limits.write_rate of 0 (any others are frozen now)",
             open.into_iter().flatten(),
         )?;
     }
