@@ -200,6 +200,28 @@ fn a_custom_listener_and_a_terminating_gateway_accept_peers() {
 }
 
 #[test]
+fn a_custom_listener_normalizes_paths_unless_that_is_turned_off() {
+    let normalizes = |world: &World, own: Option<bool>| {
+        let kind = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
+        let mut manager = json!({ "@type": kind, "statPrefix": "own", "routeConfig": { "name": "own" }, "httpFilters": [{ "name": "envoy.filters.http.router" }] });
+        if let Some(own) = own {
+            manager["normalizePath"] = own.into();
+        }
+        let chains = json!([{ "filters": [{ "name": "own", "typedConfig": manager }] }]);
+        let custom = json!({ "address": crate::write::json::socket("0.0.0.0", 1), "filterChains": chains });
+        let sidecar = web(world, json!({ "Config": { "envoy_public_listener_json": custom.to_string() } }));
+        let manager = &chain(&sidecar, "")["filters"][0]["typed_config"];
+        assert_eq!(manager["stat_prefix"], "own", "{:?}", sidecar.refused);
+        manager["normalize_path"] == true
+    };
+    let mut world = exporting("http", json!([{ "Name": "shop", "Peer": "alpha", "Action": "allow" }]));
+    assert_eq!([normalizes(&world, None), normalizes(&world, Some(false))], [true, false]);
+    let incoming = json!({ "RequestNormalization": { "InsecureDisablePathNormalization": true } });
+    world.write(json!({ "Kind": "mesh", "HTTP": { "Incoming": incoming } }));
+    assert!(!normalizes(&world, None));
+}
+
+#[test]
 fn an_upstream_trusts_only_its_peer() {
     let mut world = World::new();
     let upstream = |mode: &str| {

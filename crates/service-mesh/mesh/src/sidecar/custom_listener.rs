@@ -15,7 +15,7 @@ use crate::{
 };
 use entries::proxy::EscapeHatch;
 use proxy_plan::{Chain, Handler};
-use serde_json::{Value as Json, json};
+use serde_json::{Map, Value as Json, json};
 
 /// The parsed listener, or its validation error.
 pub(super) struct Custom(Result<Json, String>);
@@ -29,6 +29,13 @@ impl Custom {
             .transpose()
             .filter(|_| !out.is_planned())
             .map(Self)
+    }
+
+    /// Makes each HTTP connection manager normalize paths before intentions match them, unless it sets `normalize_path` itself.
+    pub(super) fn normalize_paths(&mut self) {
+        for manager in self.0.iter_mut().flat_map(chains).flat_map(managers) {
+            manager.entry("normalize_path").or_insert_with(|| true.into());
+        }
     }
 
     /// Adds the custom listener to `out` under `name`. `closed` is the filter chain that rejects connections to the service's named ports.
@@ -52,6 +59,21 @@ impl Custom {
     }
 }
 
+fn chains(listener: &mut Json) -> impl Iterator<Item = &mut Json> {
+    listener.as_object_mut().into_iter().flatten().flat_map(|(key, value)| match (key.as_str(), value) {
+        ("filter_chains", Json::Array(chains)) => chains.as_mut_slice(),
+        ("default_filter_chain", chain) => std::slice::from_mut(chain),
+        _ => &mut [],
+    })
+}
+
+/// The settings of a filter chain's HTTP connection managers.
+fn managers(chain: &mut Json) -> impl Iterator<Item = &mut Map<String, Json>> {
+    let filters = chain.get_mut("filters").and_then(Json::as_array_mut).into_iter().flatten();
+    let settings = filters.filter_map(|filter| field(filter, "typed_config", "typedConfig")?.as_object_mut());
+    settings.filter(|settings| settings.contains_key("http_filters"))
+}
+
 /// Adds mutual TLS and intentions to every filter chain of a custom listener. The catch-all chain is copied for each peer.
 fn protect(
     mut listener: Json,
@@ -62,13 +84,7 @@ fn protect(
 ) -> Result<Json, String> {
     let mut all = listener["filter_chains"].as_array().into_iter().flatten();
     let general = all.find(|chain| chain.get("filter_chain_match").is_none()).cloned();
-    let chains =
-        listener.as_object_mut().into_iter().flatten().flat_map(|(key, value)| match (key.as_str(), value) {
-            ("filter_chains", Json::Array(chains)) => chains.as_mut_slice(),
-            ("default_filter_chain", chain) => std::slice::from_mut(chain),
-            _ => &mut [],
-        });
-    for chain in chains {
+    for chain in chains(&mut listener) {
         protect_chain(chain, local, writer)?;
     }
     let mut added = Vec::new();
@@ -107,9 +123,7 @@ fn protect_chain(chain: &mut Json, inbound: &Inbound, writer: Writer) -> Result<
 
 /// Makes a filter chain's HTTP connection managers skip the last `skipped` entries of `X-Forwarded-For`.
 fn trust_hops(chain: &mut Json, skipped: u32) {
-    let filters = chain.get_mut("filters").and_then(Json::as_array_mut).into_iter().flatten();
-    let settings = filters.filter_map(|filter| field(filter, "typed_config", "typedConfig")?.as_object_mut());
-    for manager in settings.filter(|settings| settings.contains_key("http_filters")) {
+    for manager in managers(chain) {
         // Add one hop if `use_remote_address` is set.
         // Envoy then counts hops from the connection's address, not from the last `X-Forwarded-For` entry.
         let edge = ["use_remote_address", "useRemoteAddress"]

@@ -260,7 +260,10 @@ impl Public<'_> {
         let limiter =
             RateLimiter::new(self.own, service, self.sees_requests() && custom.is_none(), self.inputs, out);
         let policy = (limiter, Callee::new(self.own, service));
-        if let Some(custom) = custom {
+        if let Some(mut custom) = custom {
+            if self.sees_requests() && crate::paths::incoming(self.mesh).path {
+                custom.normalize_paths();
+            }
             let closed =
                 chains.unknown_ports.as_ref().map(|inbound| self.chain(out, &name, inbound, &policy));
             return custom.add(out, &name, &chains.local, &chains.peers, closed);
