@@ -140,7 +140,7 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>, leaves: Arc<Leave
             }
             let now = i64::try_from(here.world.clock.unix_ms() / 1000).unwrap_or(i64::MAX);
             report_expiry(&here, settings, &mut warnings, now);
-            leaf_gauges.update(&here.metrics, datacenter.as_str(), &leaves.expiries(), now);
+            leaf_gauges.update(&here.metrics, datacenter.as_str(), &leaves.states(), now);
             if let Some(end) = server.as_ref().and_then(|server| report_ca_expiry(&here, server, now))
                 && let Some(notice) =
                     root_warnings.due(Path::new(""), end, by_threshold(settings, end - now), now)

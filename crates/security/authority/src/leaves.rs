@@ -86,6 +86,17 @@ pub struct Renewals {
     pub failed: u32,
 }
 
+/// The state of one service's cached leaves.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct LeafState {
+    /// The earliest expiry, in Unix seconds.
+    pub expiry: i64,
+    /// How many of the latest renewals in a row the CA's rate limit refused.
+    pub rate_limited: u32,
+    /// Whether the last renewal failed for another reason.
+    pub has_failed: bool,
+}
+
 struct Entry {
     name: CacheKey,
     current: watch::Sender<Option<Arc<ServiceLeaf>>>,
@@ -95,6 +106,8 @@ struct Entry {
     /// The ACL token of the last authorized caller, which is used for renewals.
     token: Mutex<SecretToken>,
     is_renewing: AtomicBool,
+    /// The state of `current`, with the failures since it was issued.
+    state: Mutex<Option<LeafState>>,
 }
 
 impl Leaves {
@@ -110,18 +123,18 @@ impl Leaves {
         })
     }
 
-    /// The earliest expiry among the cached leaves of each service, in Unix seconds. The name of a mesh gateway is empty.
-    pub fn expiries(&self) -> BTreeMap<(Tenancy, Str), i64> {
-        let mut expiries = BTreeMap::new();
+    /// The worst state among the cached leaves of each service. The name of a mesh gateway is empty.
+    pub fn states(&self) -> BTreeMap<(Tenancy, Str), LeafState> {
+        let mut states = BTreeMap::new();
         let entries: Vec<_> = self.entries.lock().values().cloned().collect();
         for entry in entries {
-            let Some(end) = entry.current.borrow().as_ref().map(|leaf| leaf.cert.valid_before) else {
-                continue;
-            };
-            let earliest = expiries.entry((entry.name.0.clone(), entry.name.1.clone())).or_insert(end);
-            *earliest = end.min(*earliest);
+            let Some(own) = *entry.state.lock() else { continue };
+            let worst = states.entry((entry.name.0.clone(), entry.name.1.clone())).or_insert(own);
+            worst.expiry = worst.expiry.min(own.expiry);
+            worst.rate_limited = worst.rate_limited.max(own.rate_limited);
+            worst.has_failed |= own.has_failed;
         }
-        expiries
+        states
     }
 
     /// Returns the renewals since the previous call.
@@ -231,6 +244,7 @@ impl Leaves {
             used: Mutex::new(Instant::now()),
             token: Mutex::default(),
             is_renewing: AtomicBool::new(false),
+            state: Mutex::default(),
         });
         entries.insert(name, entry.clone());
         Ok(entry)
@@ -322,6 +336,7 @@ impl Leaves {
             cert,
             private_key_pem: SecretToken::new(private_key_pem),
         });
+        *entry.state.lock() = Some(LeafState { expiry: leaf.cert.valid_before, ..LeafState::default() });
         entry.current.send_replace(Some(leaf.clone()));
         Ok(leaf)
     }
@@ -429,7 +444,7 @@ impl Leaves {
                     continue;
                 }
                 let renewed = Box::pin(self.renew(&entry)).await;
-                self.count(renewed.as_ref().err());
+                self.count(&entry, renewed.as_ref().err());
                 match renewed {
                     Ok(()) => backoff.reset(),
                     Err(error) if Denial::of(&error) == Some(Denial::CaBusy) => {
@@ -446,7 +461,11 @@ impl Leaves {
         }
     }
 
-    fn count(&self, failure: Option<&RequestError>) {
+    fn count(&self, entry: &Entry, failure: Option<&RequestError>) {
+        if let (Some(error), Some(state)) = (failure, entry.state.lock().as_mut()) {
+            state.has_failed = Denial::of(error) != Some(Denial::CaBusy);
+            state.rate_limited = if state.has_failed { 0 } else { state.rate_limited.saturating_add(1) };
+        }
         let mut renewals = self.renewals.lock();
         let count = match failure.map(Denial::of) {
             None => &mut renewals.succeeded,

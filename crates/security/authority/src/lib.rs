@@ -25,7 +25,7 @@ mod tests;
 
 pub use ca_rotation::CaRotation;
 pub use ca_server::{AuthorityConfig, CertificateAuthority, Deps};
-pub use leaves::{Leaves, LeavesDeps, Renewals};
+pub use leaves::{LeafState, Leaves, LeavesDeps, Renewals};
 pub use peering::PeeringLeaf;
 pub use schedule::{renew_at, renewal_wait};
 

@@ -488,6 +488,11 @@ async fn the_first_leaf_fails_plainly_and_an_old_one_is_kept() {
     dc.configure(r#"{"CSRMaxPerSecond": 0.001, "PrivateKeyBits": 384}"#, false).await.unwrap();
     let (kept, hit) = get("web").await.unwrap();
     assert!(hit && kept == web, "no better one can be had now");
+    let waited =
+        leaves.get(&types::Tenancy::default(), "web", &token, web.cert.index, Duration::from_secs(200)).await;
+    assert!(waited.unwrap().0 == web);
+    let state = leaves.states().into_values().next().unwrap();
+    assert!(state.rate_limited > 1 && !state.has_failed, "{state:?}");
     // The new leaf arrives once the CA's rate limit allows it.
     let newer = leaves
         .get(&types::Tenancy::default(), "web", &token, web.cert.index, Duration::from_secs(7200))
@@ -498,8 +503,11 @@ async fn the_first_leaf_fails_plainly_and_an_old_one_is_kept() {
     assert!(renewals.succeeded == 1 && renewals.rate_limited > 0 && renewals.failed == 0, "{renewals:?}");
     assert_eq!(leaves.take_renewals(), crate::Renewals::default());
     assert_eq!(
-        Vec::from_iter(leaves.expiries()),
-        [((types::Tenancy::default(), Str::new("web")), newer.cert.valid_before)]
+        Vec::from_iter(leaves.states()),
+        [(
+            (types::Tenancy::default(), Str::new("web")),
+            crate::LeafState { expiry: newer.cert.valid_before, ..Default::default() }
+        )]
     );
     assert!(Csr::parse("x").is_err());
     tasks.shutdown().trigger();

@@ -196,6 +196,8 @@ pub const TABLE: &[Described] = &[
     gauge("leader.replication.namespaces.lag", "seconds", NONE, Servers, "Time since the primary datacenter last responded to a replication query for partitions and namespaces, with or without changes."),
     gauge("leader.replication.namespaces.status", "0 or 1", NONE, Servers, "1 if the last attempt to replicate partitions and namespaces succeeded."),
     gauge("leaf-certs.cert_expiry", "seconds", &["datacenter", "partition", "namespace", "service", "kind"], Every, "Time until a service's leaf certificate in this agent's cache expires. The kind is mesh-gateway or empty."),
+    gauge("leaf-certs.cert_renewal_failure", "0 or 1", &["datacenter", "partition", "namespace", "service", "kind", "reason"], Every, "1 while the last background renewal of a service's leaf certificate has failed, and 0 afterwards. The reason is rate_limited or error."),
+    gauge("leaf-certs.consecutive_rate_limit_errors", "renewals", &["datacenter", "partition", "namespace", "service", "kind"], Every, "Background renewals of a service's leaf certificate that the CA's rate limit has refused in a row."),
     counter("leaf-certs.renewal_failed", "renewals", NONE, Every, "Background renewals of leaf certificates that failed, except for the CA's rate limit."),
     counter("leaf-certs.renewal_failed_rate_limited", "renewals", NONE, Every, "Background renewals of leaf certificates that the CA's rate limit refused."),
     counter("leaf-certs.renewal_success", "renewals", NONE, Every, "Leaf certificates renewed in the background."),
