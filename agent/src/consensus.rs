@@ -220,9 +220,11 @@ fn admin(e: AdminError) -> RequestError {
 
 impl Consensus for RaftConsensus {
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
-        let format = command.format();
+        let (format, of_agents) = (command.format(), command.format_of_agents());
         if format > FIRST
-            && let Some(why) = self.refuse(format)
+            && let Some(why) = self.refuse(format).or_else(|| {
+                (of_agents > FIRST).then(|| self.addresses.formats.refuse_for_agents(of_agents)).flatten()
+            })
         {
             return Box::pin(std::future::ready(Err(RequestError::Refused(why))));
         }

@@ -373,6 +373,7 @@ pub fn http(config: &RuntimeConfig) -> HttpConfig {
         acl_default_policy: config.acl.default_policy.clone(),
         acl_down_policy: config.acl.down_policy.clone(),
         connect_enabled: config.connect.enabled,
+        shows_days_remaining: config.telemetry.certificate.shows_days,
         default_intention_policy: config.connect.default_intention_policy.clone(),
         ui_path: (config.ui.enabled || config.ui.dir.is_some()).then(|| config.ui.content_path.clone()),
         ui_dir: config.ui.dir.clone(),

@@ -66,6 +66,7 @@ impl Agent {
         let settings = convert::membership(&base.config.load(), &base.node_id);
         let (gossip, member_events) =
             pools::start(&base, &settings, &connections, server.as_ref(), &service).await?;
+        connections.addresses.formats.set_pools(&gossip.members, gossip.wan.as_ref());
         enroll::start(&base, &connections, &service);
         let strict =
             pools::follow_servers(&base, &settings, &gossip.members, &connections, server.as_ref(), &service);

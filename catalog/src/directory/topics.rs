@@ -56,13 +56,17 @@ pub(crate) fn any_instance(scope: Scope) -> [Topic; 3] {
 }
 
 /// Returns the topics to watch for a gateway's linked services, which may be in any namespace.
-pub(crate) fn gateway_services(tenancy: &Tenancy) -> [Topic; 4] {
-    [
-        Topic::ConfigKind(tenancy.clone(), EntryKind::IngressGateway),
-        Topic::ConfigKind(tenancy.clone(), EntryKind::TerminatingGateway),
-        Topic::EveryConfigKind(EntryKind::ServiceDefaults),
-        Topic::Addresses,
-    ]
+pub(crate) fn gateway_services(tenancy: &Tenancy) -> Vec<Topic> {
+    let own = [EntryKind::IngressGateway, EntryKind::TerminatingGateway];
+    let own = own.into_iter().map(|kind| Topic::ConfigKind(tenancy.clone(), kind));
+    // The inputs of bindings include `service-defaults`, which also define the destinations of a terminating gateway.
+    own.chain(STATUS_INPUTS.map(Topic::EveryConfigKind)).chain([Topic::Addresses]).collect()
+}
+
+/// Returns the topics to watch for the API gateways, in any namespace, that route to a service.
+pub(crate) fn api_gateways() -> Vec<Topic> {
+    let bindings = STATUS_INPUTS.into_iter().map(Topic::EveryConfigKind);
+    bindings.chain([Topic::Addresses, TableTopic::Checks.into()]).collect()
 }
 
 /// Returns the topics to watch for the ingress gateways, in any namespace, that expose a service.
@@ -135,6 +139,7 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<Topic, 2> {
                     Topic::EveryConfigKind(EntryKind::TerminatingGateway),
                 ]),
                 ServiceLookup::Ingress => SmallVec::from_vec(ingress_gateways().to_vec()),
+                ServiceLookup::ApiGateway => SmallVec::from_vec(api_gateways()),
             }
         }
         Query::ServiceChecks { tenancy, peer, service } => {
@@ -228,7 +233,7 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<Topic, 2> {
                 None => topics_of(query, narrowed),
             }
         }
-        Query::GatewayServices { tenancy, .. } => SmallVec::from_vec(gateway_services(tenancy).to_vec()),
+        Query::GatewayServices { tenancy, .. } => SmallVec::from_vec(gateway_services(tenancy)),
         Query::Failing { tenancy } => CheckState::FAILING
             .map(|state| Topic::CheckState(Scope::local(tenancy), state))
             .into_iter()

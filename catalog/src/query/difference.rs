@@ -140,7 +140,7 @@ impl Store {
     fn involves_gateways(&self, group: &GroupId, since: u64) -> bool {
         match group.lookup {
             ServiceLookup::Plain => false,
-            ServiceLookup::Ingress => true,
+            ServiceLookup::Ingress | ServiceLookup::ApiGateway => true,
             ServiceLookup::Connect => {
                 self.entries.kind_index(EntryKind::TerminatingGateway) > since
                     || !linking_gateways(self, &group.scope, group.name.clone(), true).is_empty()

@@ -1,12 +1,13 @@
-//! Resolves the services linked to ingress and terminating gateways.
+//! Resolves the services linked to ingress, terminating and API gateways.
 
 use crate::{
     directory::topics,
     scope::Scope,
     store::{Store, entries::EntryTable, nodes::ServiceTable},
 };
+use service_config::api_gateway::Exposed;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::Arc,
 };
 use types::{
@@ -26,10 +27,19 @@ pub(crate) fn gateway_services(
     let scope = Scope::local(tenancy);
     let mut rows = BTreeMap::new();
     if let Some(table) = store.entries.get(&scope) {
-        for kind in [EntryKind::IngressGateway, EntryKind::TerminatingGateway] {
-            if let Some(entry) = table.get(&EntryKey::new(kind, gateway)) {
-                add(store, entry, &mut rows);
-            }
+        // A terminating gateway stands for every row under its name, so it must not get those of an API gateway with the same name.
+        let is_terminating = || {
+            let group = store.catalog.services.get(&scope).and_then(|t| t.groups.get(&fold(gateway)));
+            group.is_some_and(|g| {
+                g.instances.values().any(|i| i.service.kind == ServiceKind::TerminatingGateway)
+            })
+        };
+        let entry = |kind| table.get(&EntryKey::new(kind, gateway));
+        let others = [EntryKind::IngressGateway, EntryKind::TerminatingGateway].map(entry);
+        let api =
+            entry(EntryKind::ApiGateway).filter(|_| others.iter().all(Option::is_none) && !is_terminating());
+        for entry in others.into_iter().chain([api]).flatten() {
+            add(store, entry, &mut rows);
         }
     }
     (rows.into_values().collect(), store.newest(&topics::gateway_services(tenancy)))
@@ -46,16 +56,22 @@ fn gateways<'s>(
     tables.flat_map(move |(scope, table)| table.list(Some(kind)).map(move |entry| (scope.clone(), entry)))
 }
 
-/// Returns the ingress gateways that expose a service, each as its scope and case-folded name.
-pub(crate) fn exposing_gateways(store: &Store, scope: &Scope, service: &str) -> Vec<(Scope, Str)> {
+/// Returns the gateways of a kind that expose a service, each as its scope and case-folded name, with the ports of the listeners that do.
+pub(crate) fn exposing_gateways(
+    store: &Store,
+    kind: EntryKind,
+    scope: &Scope,
+    service: &str,
+) -> Vec<((Scope, Str), Vec<i64>)> {
     let wanted = (scope.tenancy.clone(), fold(service));
-    let exposes = |entry: &ConfigEntry| {
+    let exposing = |(scope, entry): (Scope, &Arc<ConfigEntry>)| {
         let mut rows = BTreeMap::new();
         add(store, entry, &mut rows);
-        rows.into_keys().any(|(service, _)| service == wanted)
+        let ports: Vec<_> =
+            rows.into_keys().filter(|(service, _)| *service == wanted).map(|(_, port)| port).collect();
+        (!ports.is_empty()).then(|| ((scope, fold(&entry.name)), ports))
     };
-    let gateways = gateways(store, &scope.peer, EntryKind::IngressGateway);
-    gateways.filter(|(_, entry)| exposes(entry)).map(|(scope, entry)| (scope, fold(&entry.name))).collect()
+    gateways(store, &scope.peer, kind).filter_map(exposing).collect()
 }
 
 /// Returns the terminating gateways linked to a service, each as its scope and case-folded name.
@@ -194,6 +210,9 @@ fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
                 }
             }
         }
+        EntryBody::ApiGateway(b) => {
+            add_routed(store.entries.exposed(entry, b), &entry.tenancy, &common, rows);
+        }
         EntryBody::ServiceDefaults(_)
         | EntryBody::ProxyDefaults(_)
         | EntryBody::Mesh(_)
@@ -204,7 +223,6 @@ fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
         | EntryBody::ExportedServices(_)
         | EntryBody::SamenessGroup(_)
         | EntryBody::JwtProvider(_)
-        | EntryBody::ApiGateway(_)
         | EntryBody::BoundApiGateway(_)
         | EntryBody::HttpRoute(_)
         | EntryBody::TcpRoute(_)
@@ -213,6 +231,29 @@ fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
         | EntryBody::RateLimit(_)
         | EntryBody::ProductUsage(_)
         | EntryBody::FileSystemCertificate(_) => {}
+    }
+}
+
+/// Adds the rows of an API gateway. The routes to one service on one port share a row, which has the hosts of all.
+fn add_routed(exposed: Vec<Exposed<'_>>, gateway: &Tenancy, common: &GatewayService, rows: &mut Rows) {
+    for Exposed { listener, service, hosts } in exposed {
+        let hosts: Vec<Str> = hosts.into_iter().map(Str::from).collect();
+        match rows.entry(((service.owner(gateway), fold(&service)), listener.port)) {
+            Entry::Vacant(row) => {
+                let (gateway_kind, port, protocol) =
+                    (ServiceKind::ApiGateway, listener.port, listener.protocol.clone());
+                row.insert(GatewayService { service, gateway_kind, port, protocol, hosts, ..common.clone() });
+            }
+            // No hosts means any host.
+            Entry::Occupied(mut row) if hosts.is_empty() || row.get().hosts.is_empty() => {
+                row.get_mut().hosts.clear();
+            }
+            Entry::Occupied(mut row) => row.get_mut().hosts.extend(hosts),
+        }
+    }
+    for row in rows.values_mut() {
+        row.hosts.sort_unstable();
+        row.hosts.dedup();
     }
 }
 

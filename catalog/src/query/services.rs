@@ -111,8 +111,10 @@ fn has_tags(service: &NodeService, wanted: &[Str]) -> bool {
 }
 
 pub(crate) fn health(store: &Store, asked: &Asked<'_>, passing_only: bool) -> (QueryResult, u64) {
-    if asked.lookup == ServiceLookup::Ingress {
-        return ingress(store, asked, passing_only);
+    match asked.lookup {
+        ServiceLookup::Ingress => return ingress(store, asked, passing_only),
+        ServiceLookup::ApiGateway => return api_gateways(store, asked, passing_only),
+        ServiceLookup::Plain | ServiceLookup::Connect => {}
     }
     let (group, index) = asked.group(store);
     let mut rows = group.map(|group| health_rows(group, asked, passing_only)).unwrap_or_default();
@@ -123,11 +125,30 @@ pub(crate) fn health(store: &Store, asked: &Asked<'_>, passing_only: bool) -> (Q
 
 /// Instances of the ingress gateways that expose the service.
 fn ingress(store: &Store, asked: &Asked<'_>, passing_only: bool) -> (QueryResult, u64) {
-    let exposing = exposing_gateways(store, asked.scope, asked.service);
+    let exposing = exposing_gateways(store, EntryKind::IngressGateway, asked.scope, asked.service);
+    let exposing: Vec<_> = exposing.into_iter().map(|(gateway, _)| gateway).collect();
     let mut rows: Vec<_> =
         groups(store, &exposing).flat_map(|group| health_rows(group, asked, passing_only)).collect();
     rows.retain(|r| r.service.kind == ServiceKind::IngressGateway);
     (QueryResult::ServiceHealth(rows), store.newest(&topics::ingress_gateways()))
+}
+
+/// Instances of the API gateways that route to the service, once for each listener port.
+fn api_gateways(store: &Store, asked: &Asked<'_>, passing_only: bool) -> (QueryResult, u64) {
+    let mut out = Vec::new();
+    for (gateway, ports) in exposing_gateways(store, EntryKind::ApiGateway, asked.scope, asked.service) {
+        let gateway = [gateway];
+        let rows = groups(store, &gateway).flat_map(|group| health_rows(group, asked, passing_only));
+        for row in rows.filter(|row| row.service.kind == ServiceKind::ApiGateway) {
+            out.extend(ports.iter().map(|&port| {
+                let mut service =
+                    NodeService { port, ports: Default::default(), ..NodeService::clone(&row.service) };
+                service.tagged_addresses.iter_mut().flatten().for_each(|(_, address)| address.port = port);
+                CheckServiceNode { service: Arc::new(service), ..row.clone() }
+            }));
+        }
+    }
+    (QueryResult::ServiceHealth(out), store.newest(&topics::api_gateways()))
 }
 
 /// Instances of a kind, or all, whatever their names.

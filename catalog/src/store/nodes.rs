@@ -215,7 +215,7 @@ impl ServiceTable {
         let (group, extinct) = match lookup {
             ServiceLookup::Plain => (self.groups.get(folded), self.extinct),
             ServiceLookup::Connect => (self.connect.get(folded), self.connect_extinct),
-            ServiceLookup::Ingress => (None, 0),
+            ServiceLookup::Ingress | ServiceLookup::ApiGateway => (None, 0),
         };
         (group, group.map_or(extinct, |group| group.index))
     }

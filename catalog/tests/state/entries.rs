@@ -758,6 +758,69 @@ fn a_route_binds_to_a_gateway_and_certificate_of_other_namespaces() {
 }
 
 #[test]
+fn an_api_gateway_exposes_the_services_of_its_bound_routes() {
+    let (mut w, here, shop) = (World::default(), Tenancy::default(), Tenancy::new("", "shop"));
+    make_shop(&mut w);
+    let instance = |kind| NodeService { kind, port: 1, ..service("gw") };
+    w.ok(with(node("n1", 1), instance(ServiceKind::ApiGateway)));
+    w.ok(with(node("n2", 2), instance(ServiceKind::Typical)));
+    let listeners = [("a", 80, "http"), ("b", 81, "http"), ("c", 90, "tcp")].map(|(name, port, protocol)| {
+        ApiGatewayListener { name: name.into(), port, protocol: protocol.into(), ..Default::default() }
+    });
+    let gateway = ApiGateway { listeners: listeners.into(), ..Default::default() };
+    put(&mut w, entry("gw", EntryBody::ApiGateway(Box::new(gateway))));
+    for (name, section, hosts) in [("one", "", &["x.test"][..]), ("two", "a", &["w.test", "x.test"])] {
+        let (section_name, namespace) = (section.into(), "default".into());
+        let parents =
+            vec![ResourceReference { name: "gw".into(), section_name, namespace, ..Default::default() }];
+        let services = vec![HttpService { name: "web".into(), ..Default::default() }];
+        let rules = vec![HttpRule { services, ..Default::default() }];
+        let route = HttpRoute {
+            parents,
+            rules,
+            hostnames: hosts.iter().map(Str::new).collect(),
+            ..Default::default()
+        };
+        change(&mut w, &shop, entry(name, EntryBody::HttpRoute(Box::new(route))));
+    }
+    let linked = Query::GatewayServices { tenancy: here.clone(), gateway: "GW".into() };
+    let shown = |result| {
+        let QueryResult::GatewayServices(rows) = result else { panic!("another result") };
+        Vec::from_iter(rows.iter().map(|r| format!("{} {} {}", r.service, r.port, r.hosts.join(","))))
+    };
+    let gateways = |tenancy: &Tenancy| Query::ServiceHealth {
+        tenancy: tenancy.clone(),
+        peer: types::PeerName::default(),
+        service: "web".into(),
+        lookup: types::query::ServiceLookup::ApiGateway,
+        tags: Vec::new(),
+        passing_only: false,
+    };
+    let ports = |result| {
+        let QueryResult::ServiceHealth(rows) = result else { panic!("another result") };
+        Vec::from_iter(rows.iter().map(|r| format!("{}:{}", r.node.name.as_str(), r.service.port)))
+    };
+    assert!(shown(w.read(&linked).0).is_empty(), "an http-route to a TCP service is not bound");
+    let found = woken(&mut w, &gateways(&shop), |w| drop(change(w, &shop, defaults("web", "http"))));
+    assert_eq!(ports(found), ["n1:80", "n1:81"]);
+    assert!(ports(w.read(&gateways(&here)).0).is_empty());
+    assert_eq!(shown(w.read(&linked).0), ["shop/web 80 w.test,x.test", "shop/web 81 x.test"]);
+
+    let delete = Command::ConfigEntryDelete {
+        tenancy: shop,
+        kind: EntryKind::HttpRoute,
+        name: "one".into(),
+        cas: None,
+    };
+    assert_eq!(shown(woken(&mut w, &linked, |w| drop(w.apply(delete)))), ["shop/web 80 w.test,x.test"]);
+    let terminating = with(node("n3", 3), instance(ServiceKind::TerminatingGateway));
+    assert!(
+        shown(woken(&mut w, &linked, |w| drop(w.register(terminating)))).is_empty(),
+        "it would stand for them"
+    );
+}
+
+#[test]
 fn request_limits_are_few_and_need_format_3() {
     let mut w = World::default();
     let limit = |name: &str| ConfigEntry::new(EntryKind::RequestLimit, name);

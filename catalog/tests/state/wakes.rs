@@ -109,7 +109,7 @@ const COARSE: &[Coarse] = &[
     Coarse {
         reads: &["GatewayServices"],
         topics: &["ConfigKind", "EveryConfigKind", "Addresses"],
-        why: "what a gateway shows follows from all entries of three kinds and all names; few ask",
+        why: "what a gateway shows follows from all entries of several kinds and all names; few ask",
     },
     Coarse {
         reads: &["NodeChecks", "NodeServices", "NodeServices by id"],
@@ -187,8 +187,10 @@ fn topic(of: &Topic) -> String {
 
 fn kind(query: &Query, meta: &[(Str, Str)]) -> String {
     let how = match query {
-        Query::ServiceHealth { lookup: ServiceLookup::Ingress, .. }
-        | Query::ServiceNodes { lookup: ServiceLookup::Ingress, .. } => " of gateways",
+        Query::ServiceHealth { lookup: ServiceLookup::Ingress | ServiceLookup::ApiGateway, .. }
+        | Query::ServiceNodes { lookup: ServiceLookup::Ingress | ServiceLookup::ApiGateway, .. } => {
+            " of gateways"
+        }
         Query::ServiceHealth { lookup: ServiceLookup::Connect, .. }
         | Query::ServiceNodes { lookup: ServiceLookup::Connect, .. } => " in the mesh",
         Query::ServiceHealth { tags, passing_only, .. } if *passing_only || !tags.is_empty() => " of some",

@@ -71,10 +71,15 @@ fn check_one_write(leg: &Leg<'_>) -> Result<()> {
 }
 
 /// Checks that the servers keep the fields of format 6, that the client agent reads the entries in which they are optional, and that an
-/// older one gets no listener whose TLS it would lack.
+/// older one gets no listener whose TLS it would lack. While it is there, the `mesh` entry cannot restrict the curves.
 fn check_newer_fields(leg: &Leg<'_>, plan: &Plan) -> Result<()> {
     let (server, client) = (&leg.cluster.servers[1], &leg.cluster.clients[0]);
-    let (entries, mut paths) = (tagged_entries::newer(), Vec::new());
+    let (mut entries, mut paths) = (tagged_entries::newer(), Vec::new());
+    if plan.from.binary != plan.to.binary {
+        let refused = call(server.http(), "PUT", "/v1/config", &entries[1].to_string(), "");
+        ensure!(refused.body.contains("too old to enforce"), "the curves are accepted: {}", refused.body);
+        entries[1] = json!({"Kind": "mesh"});
+    }
     for entry in &entries {
         stored::store(server.http(), &format!("PUT /v1/config {entry}"))?;
         let kind = entry["Kind"].as_str().context("no kind")?;
@@ -84,7 +89,11 @@ fn check_newer_fields(leg: &Leg<'_>, plan: &Plan) -> Result<()> {
     let entries = json!(entries);
     for (field, pointer) in tagged_entries::NEWER_FIELDS {
         let written = entries.pointer(pointer);
-        ensure!(written.is_some() && kept.pointer(pointer) == written, "{field} is not kept: {kept}");
+        let is_left_out = pointer.starts_with("/1/") && plan.from.binary != plan.to.binary;
+        ensure!(
+            written.is_some() != is_left_out && kept.pointer(pointer) == written,
+            "{field} is not kept: {kept}"
+        );
     }
     let [defaults, mesh, gateway] = [0, 1, 2].map(|at| get(client, &paths[at]));
     ensure!(

@@ -73,7 +73,7 @@ pub(super) const NEWER_FIELDS: [(&str, &str); 14] = [
     ("TcpService.limits", "/4/Services/0/Limits/MaxConnections"),
 ];
 
-/// Entries with the fields of format 6. The first two have only optional ones.
+/// Entries with the fields of format 6. The first has only optional ones.
 pub(super) fn newer() -> [Value; 5] {
     let (tls, limits) =
         (json!({"SDS": {"ClusterName": "sds", "CertResource": "edge"}}), json!({"MaxConnections": 9}));

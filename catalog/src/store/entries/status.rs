@@ -7,12 +7,12 @@ use super::EntryTable;
 use crate::scope::Scoped;
 use service_config::{
     Entries, View,
-    api_gateway::{Bindings, WITH_STATUS},
+    api_gateway::{Bindings, Exposed, WITH_STATUS},
 };
 use std::{cell::Cell, sync::Arc};
 use types::{
     Tenancy,
-    entry::{ConfigEntry, EntryBody, EntryKey, EntryKind},
+    entry::{ApiGateway, ConfigEntry, EntryBody, EntryKey, EntryKind},
 };
 
 const ROUTE_KINDS: [EntryKind; 2] = [EntryKind::HttpRoute, EntryKind::TcpRoute];
@@ -115,6 +115,21 @@ impl<'a> StatusReader<'a> {
 }
 
 impl Scoped<EntryTable> {
+    /// Returns the services that the bound routes of an API gateway lead to. `body` is that of `gateway`.
+    pub fn exposed<'g>(&self, gateway: &ConfigEntry, body: &'g ApiGateway) -> Vec<Exposed<'g>> {
+        let tables =
+            self.iter().filter(|(scope, _)| scope.tenancy.partition() == gateway.tenancy.partition());
+        let routes =
+            tables.flat_map(|(_, table)| ROUTE_KINDS.into_iter().flat_map(|kind| table.list(Some(kind))));
+        // Examining a route allocates, so skip those of other gateways first.
+        let attached =
+            routes.filter(|route| route.references().any(|to| to.name.eq_ignore_ascii_case(&gateway.name)));
+        let tracker = IndexTracker::new(self);
+        let bindings =
+            Bindings::new(&tracker, View::new(&tracker, &gateway.tenancy), attached.map(Arc::as_ref));
+        bindings.exposed(&gateway.name, body)
+    }
+
     /// Translates the `ModifyIndex` that clients see for a gateway or route into its stored index. Returns `None` if `visible` is outdated.
     pub fn stored_index(&self, owner: &Tenancy, key: &EntryKey, visible: u64) -> Option<u64> {
         if !WITH_STATUS.contains(&key.kind) || self.with_status(owner, key)?.index.modify != visible {

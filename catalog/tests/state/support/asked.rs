@@ -58,7 +58,12 @@ pub fn queries() -> Vec<Query> {
             let name = || name.into();
             out.push(Query::ServiceChecks { tenancy: t(), peer: peer(), service: name() });
             out.push(Query::VirtualIp { tenancy: t(), peer: peer(), service: name() });
-            for lookup in [ServiceLookup::Plain, ServiceLookup::Connect, ServiceLookup::Ingress] {
+            for lookup in [
+                ServiceLookup::Plain,
+                ServiceLookup::Connect,
+                ServiceLookup::Ingress,
+                ServiceLookup::ApiGateway,
+            ] {
                 for tags in [vec![], vec!["T".into()]] {
                     out.push(Query::ServiceNodes {
                         tenancy: t(),

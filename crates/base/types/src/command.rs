@@ -518,6 +518,23 @@ impl EntryChange {
 }
 
 impl Command {
+    /// The highest [`ConfigEntry::format_of_agents`] among the entries that a client writes with this command.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "replication and restores cannot wait for an upgrade")]
+    pub fn format_of_agents(&self) -> u8 {
+        let highest = match self {
+            Self::ConfigEntrySet { entry, .. } => Some(entry.format_of_agents()),
+            Self::Batch(commands) => commands.iter().map(Self::format_of_agents).max(),
+            Self::Revised(command) | Self::Stamped { command, .. } => Some(command.format_of_agents()),
+            _ => self
+                .entry_changes()
+                .iter()
+                .filter_map(EntryChange::entry)
+                .map(ConfigEntry::format_of_agents)
+                .max(),
+        };
+        highest.unwrap_or(FIRST)
+    }
+
     /// The changes of [`Self::EntryChange`] or [`Self::EntryChanges`]; none for other commands.
     pub fn entry_changes(&self) -> &[EntryChange] {
         if let Self::EntryChange(change) = self {

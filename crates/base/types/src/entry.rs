@@ -306,7 +306,7 @@ impl ConfigEntry {
     }
     /// The parents of a route, or the certificates of an API gateway.
     #[expect(clippy::wildcard_enum_match_arm, reason = "clients write references only in these kinds")]
-    fn references(&self) -> impl Iterator<Item = &ResourceReference> {
+    pub fn references(&self) -> impl Iterator<Item = &ResourceReference> {
         let found: Vec<&ResourceReference> = match &self.body {
             EntryBody::ApiGateway(b) => b.listeners.iter().flat_map(|l| &l.tls.certificates).collect(),
             EntryBody::HttpRoute(b) => b.parents.iter().collect(),

@@ -69,6 +69,8 @@ pub enum ServiceLookup {
     Connect,
     /// Ingress gateways that expose the name.
     Ingress,
+    /// API gateways with a bound route to the name: a row for each instance and listener port, with that port. Needs format 6.
+    ApiGateway,
 }
 
 /// A read.

@@ -4,10 +4,15 @@ use crate::{
     Settings,
     members::{Members, partitions},
 };
+use gossip_driver::GossipHandle;
 use parking_lot::Mutex;
 use raft::RaftHandle;
 use runtime::Tasks;
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::sync::watch;
 use types::error::text::needs_format;
 use types::{
@@ -45,7 +50,11 @@ impl ServerState {
 
 /// The last known tags of this datacenter's servers, including those that are down.
 #[derive(Default)]
-pub struct Formats(Mutex<HashMap<u128, ServerState>>, watch::Sender<bool>);
+pub struct Formats(
+    Mutex<HashMap<u128, ServerState>>,
+    watch::Sender<bool>,
+    OnceLock<(Members, Option<GossipHandle>)>,
+);
 
 impl Formats {
     fn update(&self, members: &[Member], datacenter: &str) {
@@ -93,6 +102,20 @@ impl Formats {
         seen.values().filter(|s| s.alive && s.holds_back(format)).map(|s| outdated_message(s, format)).min()
     }
 
+    /// Sets the pools whose members [`Self::refuse_for_agents`] examines.
+    pub fn set_pools(&self, lan: &Members, wan: Option<&GossipHandle>) {
+        self.2.get_or_init(|| (lan.clone(), wan.cloned()));
+    }
+
+    /// Returns an error message if an agent of this datacenter, or a server of a federated one, could not read a write in `format`.
+    pub fn refuse_for_agents(&self, format: u8) -> Option<Str> {
+        let Some((lan, wan)) = self.2.get() else {
+            return Some(Str::new_static("the versions of the agents are not known yet; try again"));
+        };
+        let lists: Vec<_> = wan.iter().map(GossipHandle::members).chain([lan.all()]).collect();
+        outdated_agent(lists.iter().flat_map(|list| list.iter()), format)
+    }
+
     /// Whether gossip has listed a server since this agent started.
     pub fn knows(&self, id: u128) -> bool {
         self.0.lock().contains_key(&id)
@@ -102,6 +125,15 @@ impl Formats {
     pub fn is_stopped(&self, id: u128) -> bool {
         self.0.lock().get(&id).is_some_and(|s| s.stopped)
     }
+}
+
+/// A failed agent counts, because it may only be cut off from this one.
+fn outdated_agent<'a>(members: impl Iterator<Item = &'a Member>, format: u8) -> Option<Str> {
+    let older = members.filter(|m| m.status != MemberStatus::Left && of_tag(m.tag(TAG)) < format);
+    let name = older.map(partitions::node_name).min()?;
+    Some(Str::from(format!(
+        "agent {name:?} is too old to enforce this entry, which needs format {format}: upgrade it first, or remove it with force-leave; nothing was changed"
+    )))
 }
 
 fn outdated_message(server: &ServerState, format: u8) -> Str {
@@ -202,6 +234,23 @@ mod tests {
         assert_eq!(formats.refuse_now(2), None);
         formats.update(&[server(3, None, MemberStatus::Alive)], "dc2");
         assert_eq!(formats.refuse_now(2), None, "another datacenter has its own servers");
+    }
+
+    #[test]
+    fn an_older_agent_holds_back_an_entry_until_it_has_left() {
+        let newer = server(1, Some("6"), MemberStatus::Alive);
+        for (status, is_refused) in
+            [(MemberStatus::Alive, true), (MemberStatus::Failed, true), (MemberStatus::Left, false)]
+        {
+            let why = outdated_agent([&newer, &server(2, Some("5"), status)].into_iter(), 6);
+            assert_eq!(
+                why.is_some_and(|why| why.starts_with("agent \"s2\" is too old")),
+                is_refused,
+                "{status:?}"
+            );
+        }
+        assert_eq!(outdated_agent([&newer].into_iter(), 6), None);
+        assert!(Formats::default().refuse_for_agents(6).is_some(), "unknown members may be older");
     }
 
     #[test]

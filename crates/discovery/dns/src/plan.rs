@@ -16,6 +16,8 @@ use types::{
     query::{Consistency, GroupLookup, Query, QueryOptions, ServiceLookup},
 };
 
+const API_GATEWAY: &str = "api-gateway";
+
 /// What a question leads to.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Plan {
@@ -347,7 +349,7 @@ pub fn plan_name(name: &[u8], qtype: u16, zone: &Zone, config: &DnsConfig) -> Pl
     };
     // `_tcp.service` is also the parent of `_web._tcp.service`.
     if let (Plan::Lookup(lookup), [first, second, ..]) = (&mut plan, &labels[..]) {
-        lookup.is_non_terminal = first.starts_with('_') && matches!(second.as_str(), "service" | "query");
+        lookup.is_non_terminal |= first.starts_with('_') && matches!(second.as_str(), "service" | "query");
     }
     plan
 }
@@ -360,7 +362,15 @@ fn ends_with(name: &[u8], suffix: &[u8]) -> bool {
 }
 
 fn complete_name(labels: &[Str], qtype: u16, zone: &Zone, config: &DnsConfig) -> Option<Plan> {
-    in_domain(labels, qtype, zone, config).or_else(|| named_port(labels, qtype, zone, config))
+    in_domain(labels, qtype, zone, config)
+        .or_else(|| named_port(labels, qtype, zone, config))
+        .or_else(|| api_gateway(labels, zone, config))
+}
+
+fn is_syntax(label: &str) -> bool {
+    keyword(label).is_some()
+        || label.starts_with('_')
+        || matches!(label, "dc" | "peer" | "ns" | "ap" | "sg" | "port" | API_GATEWAY)
 }
 
 /// Plans a name that the grammar does not accept. It is an empty non-terminal if further labels on its left complete it.
@@ -376,11 +386,6 @@ fn non_terminal(labels: &[Str], zone: &Zone, config: &DnsConfig) -> Plan {
     if !COMPLETIONS.iter().any(completes) {
         return Plan::NxDomain;
     }
-    let is_syntax = |label: &Str| {
-        keyword(label).is_some()
-            || label.starts_with('_')
-            || matches!(label.as_str(), "dc" | "peer" | "ns" | "ap" | "sg" | "port")
-    };
     match labels.last().filter(|last| !is_syntax(last) && last.as_str() != zone.datacenter.as_str()) {
         // Any cheap read shows whether a datacenter exists.
         Some(datacenter) => {
@@ -499,6 +504,22 @@ fn named_port(labels: &[Str], qtype: u16, zone: &Zone, config: &DnsConfig) -> Op
     let LookupKind::Service(service) = &lookup.kind else { return None };
     lookup.kind = LookupKind::ServicePort { service: service.clone(), port: labels[at].clone() };
     Some(Plan::Lookup(lookup))
+}
+
+/// `<service>.api-gateway`, without a tag or peer. It is tried last, because `api-gateway` can also be the name of a service, node,
+/// query, namespace or datacenter.
+fn api_gateway(labels: &[Str], zone: &Zone, config: &DnsConfig) -> Option<Plan> {
+    let [service, word, rest @ ..] = labels else { return None };
+    if word.as_str() != API_GATEWAY {
+        return None;
+    }
+    let loc = Locality::parse(rest, Keyword::Ingress).filter(|loc| loc.peer.is_none())?;
+    let mut plan = service_plan(service, "", ServiceLookup::ApiGateway, &loc, zone, config)?;
+    // `service.api-gateway` is also the parent of `web.service.api-gateway`, in a datacenter of that name.
+    if let Plan::Lookup(lookup) = &mut plan {
+        lookup.is_non_terminal = is_syntax(service);
+    }
+    Some(plan)
 }
 
 /// `_service._tag`, where `_tcp` stands for no tag.

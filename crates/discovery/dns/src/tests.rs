@@ -403,6 +403,45 @@ fn is_nxdomain(name: &str, qtype: u16) -> bool {
 }
 
 #[test]
+fn api_gateway_is_a_keyword_only_in_names_without_another_meaning() {
+    use types::query::ServiceLookup;
+    let asked = |name: &str, qtype| {
+        let Plan::Lookup(lookup) = planned(&format!("{name}.consul"), qtype) else { return None };
+        let Query::ServiceHealth { tenancy, service, lookup: ServiceLookup::ApiGateway, .. } = &lookup.query
+        else {
+            return None;
+        };
+        let datacenter = lookup.options.datacenter.as_ref().map_or("", |dc| dc.as_str());
+        Some(format!("{}/{}@{datacenter}", tenancy.namespace(), service.as_str()))
+    };
+    for (name, expected) in [
+        ("web.api-gateway", "default/web@"),
+        ("Web.API-Gateway.dc1", "default/web@"),
+        ("web.api-gateway.dc2", "default/web@dc2"),
+        ("web.api-gateway.shop.ns.dc2.dc", "shop/web@dc2"),
+    ] {
+        assert_eq!(asked(name, A).as_deref(), Some(expected), "{name}");
+    }
+    let others = "web.service.api-gateway v1.api-gateway.service a.api-gateway.query a.api-gateway.node q.query.api-gateway \
+                  _web._tcp.api-gateway web.api-gateway.virtual web.api-gateway.ingress";
+    for name in others.split(' ') {
+        assert!(matches!(planned(&format!("{name}.consul"), SRV), Plan::Lookup(_) | Plan::Empty), "{name}");
+        assert_eq!(asked(name, SRV), None, "{name}");
+    }
+    for name in [
+        "api-gateway.consul",
+        "api-gateway.dc2.consul",
+        "api-gateway.shop.ns.consul",
+        "service.api-gateway.consul",
+    ] {
+        assert!(!is_nxdomain(name, A), "{name}");
+    }
+    for name in ["db.api-gateway.consul", "v1.web.api-gateway.consul", "web.api-gateway.east.peer.consul"] {
+        assert!(is_nxdomain(name, A), "{name}");
+    }
+}
+
+#[test]
 fn no_ancestor_of_a_name_is_nxdomain() {
     let subjects = "web.service a.b.web.service _web._tcp.service _web._v1.service _web._tcp _web._v1 web.service.http.port \
                     _web._tcp.http.port web.connect web.ingress n1.node web.virtual http.web.virtual";

@@ -79,7 +79,7 @@ operations:
       "200": NodeServiceList | Both fields are null for an unknown node.
   GET /v1/catalog/gateway-services/{gateway}:
     id: catalog_gateway_services
-    summary: List the services of an ingress or terminating gateway
+    summary: List the services of an ingress, terminating or API gateway
     acl: service:read on the gateway; filtered by service:read
     params:
       gateway: string | Service name of the gateway.

@@ -107,6 +107,7 @@ internal:
   GET /v1/internal/ui/gateway-intentions/{gateway}: List the intentions of the services behind a gateway
   GET /v1/internal/ui/service-topology/{service}: Read the upstreams and downstreams of a service
   GET /v1/internal/ui/metrics-proxy/{path}: Forward a query to the configured metrics backend
+  GET /v1/internal/rpc/methods: List the names that a rate-limit entry can exclude
   PUT /v1/internal/service-virtual-ip: Assign additional virtual IP addresses to a service
   GET /v1/internal/federation-states: List the federation state of each datacenter
   GET /v1/internal/federation-states/mesh-gateways: List the mesh gateways of each datacenter

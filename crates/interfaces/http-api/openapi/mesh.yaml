@@ -126,6 +126,7 @@ objects:
       ExternalTrustDomain!: string | Cluster ID in the trust domain.
       NotBefore!: time | Start of validity.
       NotAfter!: time | End of validity.
+      DaysRemaining: integer | Whole days from the request until `NotAfter`; negative after it. Only if the agent sets `telemetry.certificate.enabled = true`.
       RootCert!: string | The certificate as PEM.
       IntermediateCerts!: string[]? | Intermediate and cross-signed certificates as PEM.
       Active!: boolean | Whether it signs.

@@ -28,6 +28,8 @@ pub struct HttpConfig {
     pub acl_down_policy: Str,
     /// The mesh is on (`connect.enabled`).
     pub connect_enabled: bool,
+    /// CA roots have `DaysRemaining`.
+    pub shows_days_remaining: bool,
     /// `default_intention_policy`: `allow`, `deny`, or empty for that of the access control lists.
     pub default_intention_policy: Str,
     /// The user interface is on, at this path (`/ui/`).
@@ -120,6 +122,7 @@ impl Default for HttpConfig {
             acl_default_policy: Str::new_static("allow"),
             acl_down_policy: Str::new_static("extend-cache"),
             connect_enabled: true,
+            shows_days_remaining: false,
             default_intention_policy: Str::default(),
             ui_path: None,
             ui_dir: None,

@@ -361,6 +361,7 @@ pub(crate) const TABLE: &[Route] = routes! {
     SERVERS   "/v1/internal/ui/gateway-intentions/" => Get THERE wait(internal_ui::gateway_intentions);
     SERVERS   "/v1/internal/ui/service-topology/" => Get THERE wait(internal_ui::topology);
     AGENT     "/v1/internal/ui/metrics-proxy/" => Get ITEMS wait(internal_ui::metrics);
+    OPERATOR  "/v1/internal/rpc/methods" => Get OPERATOR_READ wait(operator::rpc_methods);
     AGENT     "/v1/internal/service-virtual-ip" => Put THERE wait(virtual_ip::assign);
     AGENT     "/v1/internal/federation-states" => Get THERE Read(federation::states, federation::show, Meta::IndexAlways);
     AGENT     "/v1/internal/federation-states/mesh-gateways" => Get THERE Read(federation::gateways, federation::show, Meta::IndexAlways);

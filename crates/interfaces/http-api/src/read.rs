@@ -64,6 +64,8 @@ pub(crate) struct Read {
     pub(crate) expression: Str,
     /// What a discovery chain is compiled for.
     pub(crate) compile: Option<Box<CompileFor>>,
+    /// The Unix second from which CA roots count their `DaysRemaining`. It is no part of a cache key, so never set it with `keep`.
+    pub(crate) now: Option<i64>,
 }
 
 /// Parameters for compiling a discovery chain.
@@ -106,6 +108,7 @@ impl Read {
             wan_addrs: false,
             expression: Str::default(),
             compile: None,
+            now: None,
         }
     }
 

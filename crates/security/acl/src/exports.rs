@@ -39,7 +39,7 @@ fn imports(caller: &Caller, home: &str) -> bool {
 #[expect(clippy::wildcard_enum_match_arm, reason = "exports grant nothing for a query that is not listed")]
 fn reads_elsewhere(query: &Query, home: &str) -> bool {
     match query {
-        Query::ServiceHealth { lookup: ServiceLookup::Ingress, .. } => false,
+        Query::ServiceHealth { lookup: ServiceLookup::Ingress | ServiceLookup::ApiGateway, .. } => false,
         Query::Services { tenancy, peer }
         | Query::ServiceNodes { tenancy, peer, .. }
         | Query::ServiceHealth { tenancy, peer, .. }

@@ -72,7 +72,7 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         Query::ServiceHealth {
             tenancy,
             service,
-            lookup: ServiceLookup::Connect | ServiceLookup::Ingress,
+            lookup: ServiceLookup::Connect | ServiceLookup::Ingress | ServiceLookup::ApiGateway,
             ..
         } => Need::Silent(Permission::named(Service, Read, tenancy, service)),
         Query::GroupHealth(lookup) => {

@@ -68,10 +68,10 @@ pub(crate) fn params(min_version: &str, max_version: &str, cipher_suites: &[Str]
 
 fn mesh_params(tls: Option<&MeshDirectionTls>) -> TlsParams {
     let Some(tls) = tls else { return TlsParams::default() };
-    TlsParams {
-        curves: tls.ecdh_curves.clone(),
-        ..params(&tls.min_version, &tls.max_version, &tls.cipher_suites)
-    }
+    // Envoy dials with TLS 1.2 by default, which has no hybrid groups, and refuses a certificate whose curve is not in the list.
+    let is_raised = !tls.ecdh_curves.is_empty() && matches!(tls.max_version.as_str(), "" | "TLS_AUTO");
+    let max_version = if is_raised { "TLSv1_3" } else { tls.max_version.as_str() };
+    TlsParams { curves: tls.ecdh_curves.clone(), ..params(&tls.min_version, max_version, &tls.cipher_suites) }
 }
 
 /// TLS to a server outside the mesh, whose certificate must chain to `roots` and be valid for `host`.

@@ -54,6 +54,16 @@ pub struct Bindings<'a> {
     routes: Vec<Route<'a>>,
 }
 
+/// A mesh service that a listener's clients can reach through one bound route.
+pub struct Exposed<'g> {
+    /// The listener.
+    pub listener: &'g ApiGatewayListener,
+    /// The service, relative to the gateway's namespace.
+    pub service: ServiceRef,
+    /// The host or server names that lead to it; empty if any name does.
+    pub hosts: Vec<String>,
+}
+
 /// The common view of an `http-route` or `tcp-route`.
 struct Route<'a> {
     kind: EntryKind,
@@ -265,6 +275,32 @@ impl<'a> Bindings<'a> {
                 certificates,
                 unknown: Default::default(),
             });
+        }
+        out
+    }
+
+    /// Returns the services behind each of a gateway's listeners. Mirrors are left out, because they answer no client.
+    pub fn exposed<'g>(&self, name: &str, gateway: &'g ApiGateway) -> Vec<Exposed<'g>> {
+        let (mut out, here) = (Vec::new(), self.view.tenancy());
+        for listener in gateway.listeners.iter().filter(|l| self.missing_certificate(here, l).is_none()) {
+            for route in self.routes.iter().filter(|route| self.binds(route, (here, name), listener)) {
+                let is_http = route.kind == EntryKind::HttpRoute;
+                let mut names = match is_http {
+                    true => hosts(&listener.hostname, route.hostnames),
+                    false => server_names(listener, route.parents, route.server_names),
+                };
+                if names.iter().any(|name| matches!(name.as_str(), "" | "*")) {
+                    names.clear();
+                }
+                let targets = route.rules.iter().flat_map(|rule| &rule.services).map(|s| &s.name);
+                let in_mesh = targets.filter(|service| route.externals.get(service).is_none());
+                for mut service in in_mesh.chain(route.services.iter().filter(|_| !is_http)).cloned() {
+                    if service.namespace.is_empty() {
+                        service.namespace = route.namespace_from(here);
+                    }
+                    out.push(Exposed { listener, service, hosts: names.clone() });
+                }
+            }
         }
         out
     }

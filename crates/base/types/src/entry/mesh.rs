@@ -17,7 +17,7 @@ record!(
         max_version: Str = "TLSMaxVersion" | "tls_max_version" omit,
         cipher_suites: Vec<Str> = "CipherSuites" | "cipher_suites" omit,
     } added {
-        ecdh_curves: Vec<Str> = "ECDHCurves" | "ecdh_curves" consul => optional(1, format = 6),
+        ecdh_curves: Vec<Str> = "ECDHCurves" | "ecdh_curves" consul => critical(1, format = 6),
     }
 );
 record!(

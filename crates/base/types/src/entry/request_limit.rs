@@ -104,6 +104,34 @@ areas! {
     Resource resource = "Resource",
 }
 
+impl RequestArea {
+    /// The name under which `ExcludeEndpoints` exempts the area's reads or writes, such as `KV.Read`.
+    pub fn method(self, writes: bool) -> String {
+        format!("{}.{}", self.as_str(), if writes { "Write" } else { "Read" })
+    }
+
+    /// The groups of requests that a `rate-limit` entry counts, as areas and whether they write.
+    pub fn limited() -> impl Iterator<Item = (Self, bool)> {
+        let uncounted = [
+            Self::AutoConfig,
+            Self::Dns,
+            Self::FederationState,
+            Self::PeerStream,
+            Self::Resource,
+            Self::Subscribe,
+        ];
+        let only_read = [Self::Health, Self::DiscoveryChain, Self::ServerDiscovery, Self::DataPlane];
+        let areas = Self::ALL.iter().filter(move |area| !uncounted.contains(area));
+        let groups = areas.flat_map(|area| [(*area, false), (*area, true)]);
+        groups.filter(move |(area, writes)| !(*writes && only_read.contains(area)))
+    }
+
+    /// The group of [`Self::limited`] whose [method](Self::method) is `name`.
+    pub fn of_method(name: &str) -> Option<(Self, bool)> {
+        Self::limited().find(|(area, writes)| area.method(*writes) == name)
+    }
+}
+
 impl RequestRates {
     /// The rate that means unlimited.
     pub const UNLIMITED: Decimal = Decimal(-Decimal::ONE.0);

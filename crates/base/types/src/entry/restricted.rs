@@ -1,9 +1,11 @@
 //! Restricted forms of config entries, for agents that are too old to understand all of their fields.
 
-use super::{ConfigEntry, DirectResponse, EntryBody, HttpRule, IntentionSource, ServiceIntentions};
+use super::{
+    ConfigEntry, DirectResponse, EntryBody, EntryKind, HttpRule, IntentionSource, ServiceIntentions,
+};
 use crate::{
     codec,
-    format::{FIRST, TAGGED},
+    format::{FIRST, FORMAT, TAGGED},
     names::{ANY, Str},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +56,17 @@ impl ConfigEntry {
         let mut restricted = codec::without_newer(reader, self).ok()?;
         restricted.mark_restricted(needs.format.max(enforcing));
         (!is_critical || restricted.close()).then_some(restricted)
+    }
+
+    /// Returns the format version that every agent needs before a client may write this entry.
+    ///
+    /// A `mesh` entry has no form that denies, so an agent that lacks one of its critical fields cannot configure any new proxy.
+    pub fn format_of_agents(&self) -> u8 {
+        if self.kind() != EntryKind::Mesh {
+            return FIRST;
+        }
+        let needs = codec::needs(self);
+        (FIRST..FORMAT).find(|format| needs.withheld_from(*format).is_none()).unwrap_or(FORMAT)
     }
 
     /// Makes the entry deny all callers, if its kind can express that.
@@ -123,7 +136,7 @@ impl ConfigEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{codec::Unknown, entry::EntryKind, format::FORMAT};
+    use crate::codec::Unknown;
 
     fn intentions(unknown: Unknown) -> ConfigEntry {
         let web =
@@ -215,15 +228,38 @@ mod tests {
         assert_eq!(origins, ["all", "", "west", "shop"]);
     }
 
-    /// Checks that every config entry kind can be encoded for every older format. Otherwise an older agent's proxies would keep stale
-    /// rules.
+    #[test]
+    fn an_older_agent_never_gets_a_mesh_entry_without_its_curves() {
+        use crate::{
+            command::Command,
+            entry::{Mesh, MeshDirectionTls, MeshTls},
+        };
+        let mesh = |ecdh_curves| {
+            let side = MeshDirectionTls { min_version: "TLSv1_3".into(), ecdh_curves, ..Default::default() };
+            let tls = Some(MeshTls { outgoing: Some(side), ..Default::default() });
+            let body = EntryBody::Mesh(Box::new(Mesh { tls, ..Default::default() }));
+            ConfigEntry { body, ..ConfigEntry::new(EntryKind::Mesh, "mesh") }
+        };
+        let (plain, with_curves) = (mesh(Vec::new()), mesh(vec!["P-384".into()]));
+        assert_eq!([plain.format_of_agents(), with_curves.format_of_agents()], [FIRST, 6]);
+        let set = crate::command::EntryChange::Set { entry: with_curves.clone(), cas: None };
+        assert_eq!(Command::Revised(Box::new(Command::EntryChanges(vec![set]))).format_of_agents(), 6);
+        for reader in FIRST..6 {
+            assert!(with_curves.restricted_for(reader).is_none());
+            assert!(codec::encode_for(reader, &with_curves).is_err());
+            assert!(codec::encode_for(reader, &plain).is_ok());
+        }
+    }
+
+    /// Checks that every config entry kind can be encoded for every format that agents may have when it is written. Otherwise an older
+    /// agent's proxies would keep stale rules.
     ///
     /// If this fails for a kind with a new critical field, handle that kind in `close`.
     #[test]
     fn every_declared_field_has_a_form_for_every_older_agent() {
         for kind in EntryKind::ALL {
             let entry = ConfigEntry { body: kind.sample(), ..ConfigEntry::new(*kind, "web") };
-            for reader in 1..FORMAT {
+            for reader in entry.format_of_agents()..FORMAT {
                 codec::encode_for(reader, entry.restricted_for(reader).as_ref().unwrap_or(&entry)).unwrap();
             }
         }

@@ -38,6 +38,8 @@ struct Shared {
     rates: ServerRates,
     /// For reads and for writes; `None` is unlimited.
     buckets: [Option<Bucket>; 2],
+    /// The groups of requests that `ExcludeEndpoints` names.
+    excluded: Vec<(RequestArea, bool)>,
     logged: Option<Instant>,
 }
 
@@ -48,13 +50,20 @@ impl Shared {
     fn new(rates: &ServerRates) -> Self {
         let bucket = |rate: Decimal| Bucket::new(rate.as_f64(), rate.as_f64());
         let buckets = [rates.read_rate.map(bucket), rates.write_rate.map(bucket)];
-        Self { rates: rates.clone(), buckets, logged: None }
+        let is_named = |(area, writes): &(RequestArea, bool)| {
+            rates.exclude_endpoints.contains(&area.method(*writes).into())
+        };
+        let excluded = RequestArea::limited().filter(is_named).collect();
+        Self { rates: rates.clone(), buckets, excluded, logged: None }
     }
 
     fn count(&mut self, call: Call, now: Instant) -> Result<(), RequestError> {
         let Some(bucket) = &mut self.buckets[usize::from(call.writes)] else { return Ok(()) };
         // The entry replaces `limits.request_limits`, which does not count DNS queries either.
-        if call.area == RequestArea::Dns || bucket.take(now) {
+        if call.area == RequestArea::Dns
+            || self.excluded.contains(&(call.area, call.writes))
+            || bucket.take(now)
+        {
             return Ok(());
         }
         if self.logged.is_none_or(|at| now.saturating_duration_since(at) >= LOG_INTERVAL) {
@@ -218,5 +227,26 @@ fn holder(store: &Store, token: &SecretToken) -> Holder {
     match store.acl_token_by_secret(token.expose()) {
         Some(row) => Holder::Token(types::names::fold(&row.accessor)),
         None => Holder::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::Source;
+
+    #[test]
+    fn excluded_requests_pass_and_use_no_quota() {
+        let exclude_endpoints = vec!["KV.Read".into(), "Health.Check".into()];
+        let (read_rate, write_rate) = (Some(Decimal::ONE), Some(Decimal(0)));
+        let mut shared =
+            Shared::new(&ServerRates { read_rate, write_rate, exclude_endpoints, ..Default::default() });
+        let now = Instant::now();
+        let mut admitted = |area, writes| {
+            (0..5).filter(|_| shared.count(Call { source: Source::Local, area, writes }, now).is_ok()).count()
+        };
+        assert_eq!(admitted(RequestArea::Kv, false), 5);
+        assert_eq!(admitted(RequestArea::Health, false), 1);
+        assert_eq!(admitted(RequestArea::Kv, true), 0);
     }
 }

@@ -295,7 +295,14 @@ pub(super) fn encode_answer(mut answer: Answer, reader: u8) -> Bytes {
         Err(_) if matches!(answer, Ok(Response::Submit(..))) => {
             encode_answer(Err(RequestError::Unknown), reader)
         }
-        Err(e @ CodecError::Critical(..)) => refuse(e.to_string().into()),
+        Err(error @ CodecError::Critical(..)) => {
+            // Older agents log the failure of a watch only at the debug level.
+            static LOG: Mutex<LogThrottle> = Mutex::new(LogThrottle::new());
+            if LOG.lock().allows() {
+                tracing::warn!(%error, "refused a read of an agent that is too old to enforce the result; upgrade the agents");
+            }
+            refuse(error.to_string().into())
+        }
         Err(e) => codec::encode(&Answer::Err(RequestError::Malformed(Str::from(e.to_string()))))
             .unwrap_or_default()
             .into(),

@@ -260,6 +260,7 @@ pub(super) fn telemetry(r: &Reader<'_>) -> TelemetrySettings {
         retry_failed_connection: r.bool("telemetry.retry_failed_connection", true),
         certificate: CertificateTelemetry {
             disabled: !r.bool("telemetry.certificate.enabled", true),
+            shows_days: r.bool("telemetry.certificate.enabled", false),
             critical_days: r.u32("telemetry.certificate.critical_threshold_days", 0),
             warning_days: r.u32("telemetry.certificate.warning_threshold_days", 0),
             info_days: r.u32("telemetry.certificate.info_threshold_days", 0),

@@ -133,6 +133,8 @@ pub struct TelemetrySettings {
 pub struct CertificateTelemetry {
     /// No gauges and no logs.
     pub disabled: bool,
+    /// `enabled = true` is written down, which adds `DaysRemaining` to CA roots.
+    pub shows_days: bool,
     /// Log an error.
     pub critical_days: u32,
     /// Log a warning.

@@ -7,8 +7,8 @@ use super::{
 use crate::time::rfc3339;
 use types::ca::{CaConfig, CaRoots, ServiceLeaf};
 
-/// `/v1/connect/ca/roots`.
-pub fn ca_roots(out: &mut Vec<u8>, roots: &CaRoots) {
+/// `/v1/connect/ca/roots`. With `now`, in Unix seconds, each root has `DaysRemaining`.
+pub fn ca_roots(out: &mut Vec<u8>, roots: &CaRoots, now: Option<i64>) {
     let mut o = Object::open(out);
     o.str(key!("ActiveRootID"), &roots.active_root_id);
     o.str(key!("TrustDomain"), &roots.trust_domain);
@@ -22,6 +22,10 @@ pub fn ca_roots(out: &mut Vec<u8>, roots: &CaRoots) {
         x.str(key!("ExternalTrustDomain"), &r.external_trust_domain);
         x.str(key!("NotBefore"), &rfc3339(r.not_before.saturating_mul(1000)));
         x.str(key!("NotAfter"), &rfc3339(r.not_after.saturating_mul(1000)));
+        if let Some(now) = now {
+            // Rounded down, so that it is negative from the moment of expiry.
+            x.i64(key!("DaysRemaining"), r.not_after.saturating_sub(now).div_euclid(24 * 3600));
+        }
         x.str(key!("RootCert"), &r.root_cert);
         if r.intermediate_certs.is_empty() {
             x.value(key!("IntermediateCerts")).extend_from_slice(b"null");
@@ -85,4 +89,24 @@ pub fn authorization(out: &mut Vec<u8>, authorized: bool, reason: &str) {
     o.bool(key!("Authorized"), authorized);
     o.str(key!("Reason"), reason);
     o.close();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn days_remaining_are_whole_and_negative_after_the_expiry() {
+        let mut roots = CaRoots { roots: vec![Default::default()], ..CaRoots::default() };
+        roots.roots[0].not_after = 200_000;
+        let days = |now| {
+            let mut out = Vec::new();
+            ca_roots(&mut out, &roots, now);
+            serde_json::from_slice::<serde_json::Value>(&out).unwrap()["Roots"][0]["DaysRemaining"].as_i64()
+        };
+        assert_eq!(
+            [None, Some(0), Some(199_999), Some(200_001)].map(days),
+            [None, Some(2), Some(0), Some(-1)]
+        );
+    }
 }

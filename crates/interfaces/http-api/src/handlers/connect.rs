@@ -44,15 +44,16 @@ pub(crate) fn roots(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     Ok(Read { shape, ..read(ctx)? })
 }
 
-/// The agent's form: always from the cache.
+/// The agent's form: from the cache, unless `http_config.use_cache` is off.
 pub(crate) fn agent_roots(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
-    Ok(Read { cached: Some(CacheControl::default()), ..read(ctx)? })
+    Ok(Read { cached: ctx.config.use_cache.then(CacheControl::default), ..read(ctx)? })
 }
 
 fn read(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     enabled(ctx)?;
     let options = query_options(ctx, Family::Other)?;
-    Ok(Read::plain(Query::CaRoots, options))
+    let now = || i64::try_from(ctx.server.clock.unix_ms() / 1000).unwrap_or(i64::MAX);
+    Ok(Read { now: ctx.config.shows_days_remaining.then(now), ..Read::plain(Query::CaRoots, options) })
 }
 
 pub(crate) fn configuration(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
@@ -213,7 +214,7 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
             api::encode::ca_pem(&mut out, roots);
             return Reply::new(StatusCode::OK, Content::Other("application/pem-certificate-chain"), out);
         }
-        QueryResult::CaRoots(roots) => api::encode::ca_roots(&mut out, roots),
+        QueryResult::CaRoots(roots) => api::encode::ca_roots(&mut out, roots, read.now),
         QueryResult::CaConfig(Some(config)) => api::encode::ca_config(&mut out, config),
         QueryResult::CaConfig(None) => {
             let text = "the certificate authority is not initialized yet, try again later";

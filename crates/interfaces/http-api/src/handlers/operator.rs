@@ -21,10 +21,18 @@ use std::collections::BTreeMap;
 use types::{
     Denial, Str,
     command::{Command, CommandResponse},
+    entry::RequestArea,
     member::MemberStatus,
     query::{Query, QueryResponse, QueryResult},
     validate::error_list,
 };
+
+/// Lists the groups of requests that `ExcludeEndpoints` of the `rate-limit` entry can name.
+pub(crate) fn rpc_methods<'a>(_ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+    let mut names: Vec<_> = RequestArea::limited().map(|(area, writes)| area.method(writes)).collect();
+    names.sort_unstable();
+    Box::pin(std::future::ready(Ok(Reply::json(json!(names).to_string()))))
+}
 
 pub(crate) fn raft_configuration<'a>(
     ctx: &'a Ctx<'a>,

@@ -400,6 +400,18 @@ async fn the_agents_cache() {
     assert_eq!((woken.header("x-consul-index"), woken.header("x-cache")), (Some("8"), Some("HIT")));
     let roots = s.ask("GET", "/v1/agent/connect/ca/roots", "").await;
     assert_eq!((roots.status, roots.header("x-cache")), (200, Some("MISS")));
+    s.server.reconfigure(HttpConfig { use_cache: false, ..HttpConfig::default() });
+    let roots = s.ask("GET", "/v1/agent/connect/ca/roots", "").await;
+    assert_eq!((roots.status, roots.header("x-cache")), (200, None));
+}
+
+#[tokio::test]
+async fn the_rpc_methods_are_those_that_a_rate_limit_can_exclude() {
+    let listed = server().await.ask("GET", "/v1/internal/rpc/methods", "").await;
+    let names: Vec<String> = serde_json::from_slice(&listed.body).unwrap();
+    assert!(names.iter().all(|name| types::entry::RequestArea::of_method(name).is_some()), "{names:?}");
+    let has = |name: &str| names.iter().any(|listed| listed == name);
+    assert_eq!(["KV.Write", "Health.Read", "Health.Write", "DNS.Read"].map(has), [true, true, false, false]);
 }
 
 #[tokio::test]

@@ -90,10 +90,11 @@ pub(super) fn check_server_rates(rates: &ServerRates) -> Checked {
 }
 
 pub(super) fn server_warnings(b: &RateLimit) -> Vec<String> {
-    let text = match b.config.as_ref().filter(|rates| rates.priority) {
-        None => "the entry has no effect without Config.Priority",
-        Some(rates) if rates.exclude_endpoints.is_empty() => return Vec::new(),
-        Some(_) => "Config.ExcludeEndpoints has no effect: requests to these endpoints are limited too",
+    let Some(rates) = b.config.as_ref().filter(|rates| rates.priority) else {
+        return vec!["the entry has no effect without Config.Priority".to_owned()];
     };
-    vec![text.to_owned()]
+    let unknown = rates.exclude_endpoints.iter().find(|name| RequestArea::of_method(name).is_none());
+    Vec::from_iter(unknown.map(|name| {
+        format!("Config.ExcludeEndpoints: {} excludes nothing; use names such as \"KV.Read\", which GET /v1/internal/rpc/methods lists", quote(name))
+    }))
 }

@@ -58,6 +58,7 @@ fn the_global_entries_are_validated_and_warn_of_what_has_no_effect() {
         (global(json!({"WriteRate": 0, "priority": true, "excludeEndpoints": null})), 0),
         (global(json!({"WriteRate": 5})), 1),
         (global(json!({"Priority": true, "ExcludeEndpoints": ["Health.Check"]})), 1),
+        (global(json!({"Priority": true, "ExcludeEndpoints": ["Health.Read", "KV.Write"]})), 0),
         (json!({"Kind": "product-usage", "Name": "global", "Enabled": true}), 1),
     ] {
         assert_eq!(crate::warnings(&read(&value).unwrap()).len(), warnings, "{value}");

@@ -248,6 +248,8 @@ fn login_writes_the_sink_file_only_on_success() {
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2, "an unfinished file was left behind");
     assert_eq!(fake.run(&["logout", "-token-file", &sink]).code, 0);
     assert!(fake.last().contains("x-consul-token: the-secret\r"));
+    let ran = fake.run(&["logout", "-open-browser", "-token-file", &sink]);
+    assert!(ran.code == 0 && ran.err.starts_with("Warning: -open-browser is ignored"), "{}", ran.err);
 
     let asked = fake.seen.lock().unwrap().len();
     let ran = login(&fake, &path("no/such/dir"));

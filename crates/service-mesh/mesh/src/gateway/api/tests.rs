@@ -139,6 +139,7 @@ fn curves_apply_or_close_the_cluster() {
     };
     let clusters = all(&configure(None, "P-521"), Kind::Cluster);
     assert_eq!(tls_of(&clusters[0])["tls_params"]["ecdh_curves"], json!(["P-521"]));
+    assert_eq!(tls_of(&clusters[0])["tls_params"]["tls_maximum_protocol_version"], "TLSv1_3");
     for (format, curve, is_closed) in [(3, "P-384", false), (3, "P-521", true), (2, "P-384", true)] {
         assert_eq!(
             reported(&configure(Some(format), curve)).contains("ECDH curves"),

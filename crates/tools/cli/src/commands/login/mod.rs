@@ -63,7 +63,11 @@ pub(super) static LOGOUT: Command = Command {
     usage: "[options]",
     about: "Destroys the current token, which must have been created by `login`.\n\n    \
             praetor logout -token-file <file>",
-    flags: &[],
+    flags: &[Flag::new(
+        "open-browser",
+        Kind::Bool,
+        "Ignored: the session at the identity provider is not ended.",
+    )],
     common: Common::Server,
     run: logout,
 };
@@ -172,6 +176,9 @@ fn login(session: &mut Context<'_, '_>) -> Outcome {
 
 fn logout(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
+    if session.flags.bool("open-browser") {
+        session.warn_of_ignored(&["open-browser"], "by Praetor: log out at the identity provider yourself");
+    }
     let client = session.client()?;
     client
         .post("/v1/acl/logout", client.scoped(Params::new()), "")
