@@ -23,6 +23,7 @@ import hazards  # noqa: F401
 import imported_gateways  # noqa: F401
 import inbound_policy  # noqa: F401
 import metric_tags  # noqa: F401
+import newer_consul  # noqa: F401
 import observing  # noqa: F401
 import random_entries  # noqa: F401
 import resilience  # noqa: F401

@@ -173,6 +173,7 @@ mod isolated {
             a_silent_instance_is_ejected_until_it_answers,
             connections_end_as_without_proxies,
             metric_labels_are_the_released_ones,
+            settings_of_newer_consul,
         ]
         fixed_by_client: [
             lost_hosts_are_noticed,
