@@ -54,7 +54,10 @@ pub(super) fn decide(nodes: &[Node; 2], members: [Member; 2]) -> Step {
             return [CONSUL, PRAETOR].into_iter().find(orphan).map_or(Step::Nothing, Step::Delete);
         }
     };
-    if members[owner] == Member::Alive && !(is_original(owner) && nodes[owner].has_serf_check()) {
+    // Consul's leader can overlook the return of a member that was pruned minutes ago, and then adds `serfHealth` only at its next
+    // reconciliation. Consul lists the node's services meanwhile, so Praetor must too.
+    let is_registered = is_original(owner) && (owner == CONSUL || nodes[owner].has_serf_check());
+    if members[owner] == Member::Alive && !is_registered {
         Step::Wait("its agent is alive, but has not registered")
     } else if members[1 - owner] == Member::Gone {
         Step::Prune(1 - owner)
@@ -68,6 +71,14 @@ mod tests {
     use super::*;
     use crate::shape::MIRROR_KEY;
     use serde_json::{Value, json};
+
+    #[test]
+    fn a_host_that_returns_to_consul_is_mirrored_before_it_has_a_serf_check() {
+        let returned = Node::new(&json!({ "Node": { "Node": "n" } }), &json!([]));
+        let nodes = [returned, Node::default()];
+        assert_eq!(decide(&nodes, [Member::Alive, Member::Gone]), Step::Prune(PRAETOR));
+        assert_eq!(decide(&nodes, [Member::Alive, Member::Unknown]), Step::Mirror(CONSUL));
+    }
 
     #[test]
     fn in_every_state_a_live_agent_wins_and_only_an_orphaned_mirror_is_deleted() {
