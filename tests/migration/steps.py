@@ -9,6 +9,7 @@ from pair import ADDRESSES, Pair, api, request, wait_for
 
 PORTS = {"web": 9001, "db": 9002}
 OTHER = {"web": "db", "db": "web"}
+METRICS = {"first": "127.0.0.1:9501", "second": "127.0.0.1:9502"}
 
 
 class Greeter(socketserver.BaseRequestHandler):
@@ -58,6 +59,12 @@ def refuses(pair: Pair, why: str) -> None:
     assert pair.processes.pop("refused").wait(60) == 1 and why in pair.log("refused"), pair.log("refused")
 
 
+def start_monitored(pair: Pair, bridge: str) -> None:
+    pair.env["BRIDGE_OPTIONS"] = f"-metrics-addr={METRICS[bridge]}"
+    pair.start_bridge(bridge)
+    del pair.env["BRIDGE_OPTIONS"]
+
+
 def set_up(pair: Pair) -> None:
     pair.start("old", "old")
     intend("allow")
@@ -77,9 +84,9 @@ def set_up(pair: Pair) -> None:
     pair.configure("new", "new", migration_bridge=token)
     api("new", "PUT", "agent/reload")
     api("old", "DELETE", "kv/gone")
-    pair.start_bridge("first")
+    start_monitored(pair, "first")
     pair.wait_current("first")
-    pair.start_bridge("second")
+    start_monitored(pair, "second")
     wait_for("standby", lambda: pair.state("second").startswith("Standing by"))
     wait_for("mirrors", lambda: mirrors("new") == {"old", "web", "db"} and mirrors("old") == {"new"})
     assert [healthy(server, "consul") for server in ("old", "new")] == [["old"], ["new"]]

@@ -5,6 +5,7 @@ use super::{
     plan::{self, Member, Side, Step},
     queue::Queue,
     setup,
+    status::Failures,
     watch::Watcher,
 };
 use crate::{
@@ -38,7 +39,15 @@ pub(super) struct Mirror<'a> {
     watchers: [Watcher<'a>; 2],
     queue: Queue,
     turns: Semaphore,
+    failures: &'a Failures,
     print: &'a dyn Fn(&str),
+}
+
+/// The outcome of a comparison in which no request has failed.
+enum Compared {
+    Equal,
+    /// It must be repeated, for this reason.
+    Again(&'static str),
 }
 
 async fn read(cluster: &Cluster, route: &str, name: &str) -> Result<Value, Error> {
@@ -47,7 +56,9 @@ async fn read(cluster: &Cluster, route: &str, name: &str) -> Result<Value, Error
 }
 
 async fn listing(cluster: &Cluster, name: &str) -> Result<Value, Error> {
-    read(cluster, "/v1/catalog/node-services/", name).await
+    let listing = read(cluster, "/v1/catalog/node-services/", name).await?;
+    // Without a node of that name, the answer is for one whose ID begins with it.
+    Ok(if text(&listing["Node"], "Node").to_lowercase() == name { listing } else { Value::Null })
 }
 
 /// The services are read first, so that the checks of each are included.
@@ -76,9 +87,15 @@ async fn member(cluster: &Cluster, name: &str) -> Result<(Member, String), Error
 }
 
 impl<'a> Mirror<'a> {
-    pub(super) fn new(clusters: [&'a Cluster; 2], print: &'a dyn Fn(&str)) -> Self {
-        let (watchers, turns) = (clusters.map(Watcher::new), Semaphore::new(CONCURRENT_NODES));
-        Self { clusters, watchers, queue: Queue::default(), turns, print }
+    pub(super) fn new(clusters: [&'a Cluster; 2], failures: &'a Failures, print: &'a dyn Fn(&str)) -> Self {
+        let watchers = clusters.map(|cluster| Watcher::new(cluster, &failures.watch));
+        let turns = Semaphore::new(CONCURRENT_NODES);
+        Self { clusters, watchers, queue: Queue::default(), turns, failures, print }
+    }
+
+    /// How far the mirror is behind. That is unknown while a query is not in effect.
+    pub(super) fn lag(&self) -> Option<Duration> {
+        self.watchers.iter().all(|watcher| watcher.problem().is_none()).then(|| self.queue.lag())
     }
 
     /// Why a mirror may be out of date.
@@ -113,18 +130,24 @@ impl<'a> Mirror<'a> {
             let (began, _included) = (Instant::now(), changed.notified().now_or_never());
             let outcome = Box::pin(self.compare(&name, pairing)).await;
             drop(turn);
-            match outcome {
-                Ok(()) if self.queue.finish(&name, began) => return,
-                Ok(()) => backoff.reset(),
-                Err(error) => {
-                    self.queue.fail(&name, error.to_string());
-                    let _due = timeout(backoff.advance(), changed.notified()).await;
+            let problem = match outcome {
+                Ok(Compared::Equal) if self.queue.finish(&name, began) => return,
+                Ok(Compared::Equal) => {
+                    backoff.reset();
+                    continue;
                 }
-            }
+                Ok(Compared::Again(why)) => why.to_owned(),
+                Err(error) => {
+                    self.failures.mirror.update(|count| count + 1);
+                    error.to_string()
+                }
+            };
+            self.queue.fail(&name, problem);
+            let _due = timeout(backoff.advance(), changed.notified()).await;
         }
     }
 
-    async fn compare(&self, name: &str, pairing: &[u8]) -> Result<(), Error> {
+    async fn compare(&self, name: &str, pairing: &[u8]) -> Result<Compared, Error> {
         let [consul, praetor] = self.clusters;
         let (old, new) = try_join!(node(consul, name), node(praetor, name))?;
         let (nodes, listings) = ([old.0, new.0], [old.1, new.1]);
@@ -134,9 +157,9 @@ impl<'a> Mirror<'a> {
             let (old, new) = try_join!(member(consul, name), member(praetor, name))?;
             (plan::decide(&nodes, [old.0, new.0]), [old.1, new.1])
         };
-        let again = |why: &str| Err(Error::Request(why.to_owned()));
+        let again = |why: &'static str| Ok(Compared::Again(why));
         match step {
-            Step::Nothing => Ok(()),
+            Step::Nothing => Ok(Compared::Equal),
             Step::Wait(why) => again(why),
             Step::Prune(side) => {
                 let path = Path::of("/v1/agent/force-leave/", &spellings[side]);
@@ -149,14 +172,14 @@ impl<'a> Mirror<'a> {
                 }
                 self.transact(side, &[nodes[side].deletion()]).await?;
                 (self.print)(&format!("delete node {name} in {}", NAMES[side]));
-                Ok(())
+                Ok(Compared::Equal)
             }
             Step::Mirror(from) => {
                 let writes = nodes[from].writes(NAMES[from], &nodes[1 - from]);
                 if writes.needs_confirmation && listing(self.clusters[from], name).await? != listings[from] {
                     return again("it has changed while it was read");
                 }
-                self.write(1 - from, name, &writes).await
+                self.write(1 - from, name, &writes).await.map(|()| Compared::Equal)
             }
         }
     }

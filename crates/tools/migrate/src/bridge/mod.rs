@@ -9,7 +9,10 @@ mod plan;
 mod queue;
 mod session;
 pub(crate) mod setup;
+mod status;
 mod watch;
+
+pub use status::{Failures, State, Status, Work};
 
 use crate::{Cluster, Error, Selection, copy, object::Kind};
 use mirror::Mirror;
@@ -19,6 +22,7 @@ use setup::Phase;
 use std::{
     cell::{Cell, RefCell},
     convert::Infallible,
+    rc::{Rc, Weak},
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -27,6 +31,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const BEAT: Duration = Duration::from_secs(2);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 const NEW_PHASE: &str = "the migration has entered another phase";
+const RESTORED: &str = "a snapshot was restored in Praetor";
 
 /// The clusters of one datacenter.
 #[derive(Clone, Copy)]
@@ -46,11 +51,16 @@ struct Bridge<'a> {
     print: &'a dyn Fn(&str),
     lock: Session<'a>,
     heartbeat: Session<'a>,
-    /// The last state that was printed.
-    state: RefCell<String>,
+    /// The last state that was printed, and its reason.
+    state: RefCell<(State, String)>,
+    /// It exists while this process has the lock.
+    mirror: RefCell<Weak<Mirror<'a>>>,
+    is_copied: Cell<bool>,
+    failures: &'a Failures,
 }
 
-/// Runs the bridge until `stop` completes or the migration is finished, and passes each line of output to `print`.
+/// Runs the bridge until `supervise` completes or the migration is finished, and passes each line of output to `print`.
+/// `supervise` gets a function that returns the present status.
 ///
 /// # Errors
 /// The clusters are not set up for it, or no longer are. Failed requests are printed and repeated.
@@ -58,38 +68,61 @@ pub async fn run(
     clusters: Clusters<'_>,
     selection: Selection,
     clock: &dyn WallClock,
-    stop: impl Future<Output = ()>,
+    supervise: impl AsyncFnOnce(&dyn Fn() -> Status),
     print: &dyn Fn(&str),
 ) -> Result<(), Error> {
-    let (lock, heartbeat) = (Session::new(clusters.consul), Session::new(clusters.praetor));
-    let bridge = Bridge { clusters, selection, clock, print, lock, heartbeat, state: RefCell::default() };
+    let failures = Failures::default();
+    let bridge = Bridge {
+        clusters,
+        selection,
+        clock,
+        print,
+        lock: Session::new(clusters.consul),
+        heartbeat: Session::new(clusters.praetor),
+        state: RefCell::default(),
+        mirror: RefCell::default(),
+        is_copied: Cell::new(false),
+        failures: &failures,
+    };
+    let status = || bridge.status();
     let outcome = tokio::select! {
         outcome = bridge.persist() => outcome,
-        () = stop => Ok(()),
+        () = supervise(&status) => Ok(()),
     };
     bridge.release().await;
     outcome
 }
 
 impl Bridge<'_> {
-    fn say(&self, state: &str) {
-        if self.state.replace(state.to_owned()) != state {
-            (self.print)(state);
+    fn say(&self, state: State, why: &str) {
+        let (before, reason) = self.state.replace((state, why.to_owned()));
+        if before != state || reason != why {
+            let separator = if why.is_empty() { "" } else { ": " };
+            (self.print)(&format!("{}{separator}{why}", state.name()));
         }
+    }
+
+    fn status(&self) -> Status {
+        let mirror = self.mirror.borrow().upgrade();
+        let work = mirror.map(|mirror| Work { lag: mirror.lag(), is_copied: self.is_copied.get() });
+        Status { state: self.state.borrow().0, work, failures: self.failures.clone() }
     }
 
     async fn persist(&self) -> Result<(), Error> {
         loop {
             let attempt = match setup::phase(self.clusters.praetor).await {
                 Ok(Phase::Finished) => {
-                    self.say("Finished: Praetor has taken over");
+                    self.say(State::Finished, "Praetor has taken over");
                     return Ok(());
                 }
                 Ok(phase) => self.attempt(phase).await,
                 Err(error) => Err(error),
             };
             match attempt {
-                Err(Error::Request(why)) => self.say(&format!("Not bridging: {why}")),
+                Err(Error::Request(why)) => {
+                    self.failures.lock.update(|count| count + u64::from(why != NEW_PHASE && why != RESTORED));
+                    self.say(State::NotBridging, &why);
+                }
                 // After the take-over, Praetor rightly accepts other writers.
                 Err(Error::Fatal(_))
                     if setup::phase(self.clusters.praetor).await.is_ok_and(|now| now == Phase::Finished) => {}
@@ -119,13 +152,16 @@ impl Bridge<'_> {
             if self.lock.try_lock().await? {
                 break began;
             }
-            self.say("Standing by: another bridge has the lock");
+            self.say(State::StandingBy, "another bridge has the lock");
             sleep(BEAT).await;
             if !self.is_still(phase).await? {
                 return Err(Error::Request(NEW_PHASE.to_owned()));
             }
         };
-        let (mirror, is_copied) = (Mirror::new([consul, praetor], self.print), Cell::new(false));
+        let lineage = setup::lineage(praetor).await?;
+        let mirror = Rc::new(Mirror::new([consul, praetor], self.failures, self.print));
+        self.mirror.replace(Rc::downgrade(&mirror));
+        self.is_copied.set(false);
         let work = async {
             let verified = setup::verify(self.clusters).await?;
             session::destroy_all(praetor).await?;
@@ -146,8 +182,9 @@ impl Bridge<'_> {
             }
             let copying = async {
                 let mut print = |line: &str| (self.print)(line);
-                copy::replicate((consul, praetor), selection, self.clock, &mut print, &is_copied).await?;
-                is_copied.set(true);
+                copy::replicate((consul, praetor), selection, self.clock, &mut print, &self.is_copied)
+                    .await?;
+                self.is_copied.set(true);
                 std::future::pending().await
             };
             tokio::select! {
@@ -157,7 +194,7 @@ impl Bridge<'_> {
         };
         tokio::select! {
             biased;
-            failed = self.beat(phase, renewed, &mirror, &is_copied) => failed,
+            failed = self.beat(phase, lineage, renewed, &mirror) => failed,
             failed = work => failed,
         }
     }
@@ -167,9 +204,9 @@ impl Bridge<'_> {
     async fn beat(
         &self,
         phase: Phase,
+        lineage: u64,
         mut renewed: Instant,
         mirror: &Mirror<'_>,
-        is_copied: &Cell<bool>,
     ) -> Result<Infallible, Error> {
         let mut failure = "no answer".to_owned();
         loop {
@@ -178,16 +215,20 @@ impl Bridge<'_> {
                 if !self.is_still(phase).await? {
                     return Ok(Some(NEW_PHASE));
                 }
+                // The copy follows only Consul, so it would leave a token that the snapshot has revived.
+                if setup::lineage(self.clusters.praetor).await? != lineage {
+                    return Ok(Some(RESTORED));
+                }
                 if !self.lock.renew().await? {
                     return Ok(Some("the session of its lock has ended"));
                 }
-                let copy =
-                    (!is_copied.get()).then(|| "keys, ACLs or config entries are not copied yet".to_owned());
+                let copy = (!self.is_copied.get())
+                    .then(|| "keys, ACLs or config entries are not copied yet".to_owned());
                 match setup::differing_roots(self.clusters).await?.or_else(|| mirror.problem()).or(copy) {
-                    Some(problem) => self.say(&format!("Not current: {problem}")),
+                    Some(problem) => self.say(State::NotCurrent, &problem),
                     None => {
                         self.heartbeat.keep().await?;
-                        self.say("Current");
+                        self.say(State::Current, "");
                     }
                 }
                 Ok(None)
@@ -195,7 +236,10 @@ impl Bridge<'_> {
             match timeout_at(end, step).await {
                 Ok(Ok(None)) => renewed = began,
                 Ok(Ok(Some(why))) => return Err(Error::Request(why.to_owned())),
-                Ok(Err(Error::Request(why))) => failure = why,
+                Ok(Err(Error::Request(why))) => {
+                    self.failures.lock.update(|count| count + 1);
+                    failure = why;
+                }
                 Ok(Err(fatal @ Error::Fatal(_))) => return Err(fatal),
                 Err(_elapsed) => {}
             }

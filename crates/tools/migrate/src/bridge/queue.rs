@@ -56,6 +56,11 @@ impl Queue {
         }
     }
 
+    /// The time for which the oldest node has been behind.
+    pub(super) fn lag(&self) -> Duration {
+        self.pending.borrow().values().map(|entry| entry.since.elapsed()).max().unwrap_or_default()
+    }
+
     /// Describes the node that has been behind for longest, if that is more than `allowed`.
     pub(super) fn overdue(&self, allowed: Duration) -> Option<String> {
         let pending = self.pending.borrow();

@@ -58,6 +58,15 @@ pub(super) async fn pairing(cluster: &Cluster) -> Result<Vec<u8>, Error> {
     }
 }
 
+/// A number that changes when a snapshot is restored. That raises the index of every query, and nothing else writes the pairing key.
+pub(super) async fn lineage(praetor: &Cluster) -> Result<u64, Error> {
+    let answer = praetor.get(&format!("/v1/kv/{PAIRING_KEY}"), Vec::new()).await?;
+    match answer.status {
+        200 | 404 => Ok(answer.index),
+        _ => Err(praetor.error(format!("{PAIRING_KEY}: {}", refusal(&answer)))),
+    }
+}
+
 pub(super) async fn verify(clusters: Clusters<'_>) -> Result<Verified, Error> {
     let Clusters { consul, praetor, .. } = clusters;
     let fatal = |why: String| Err(Error::Fatal(why));

@@ -16,7 +16,13 @@ use futures_util::{
 };
 use poll::Backoff;
 use serde_json::Value;
-use std::{cell::RefCell, collections::BTreeMap, convert::Infallible, pin::pin, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    convert::Infallible,
+    pin::pin,
+    time::Duration,
+};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// Each node is also compared at this interval, which repairs a mirror that somebody has edited.
@@ -29,6 +35,7 @@ pub(super) struct Watcher<'a> {
     cluster: &'a Cluster,
     /// Why each query that is not in effect is not, by path.
     failing: RefCell<BTreeMap<String, String>>,
+    failures: &'a Cell<u64>,
 }
 
 struct Query<'a> {
@@ -41,7 +48,7 @@ struct Query<'a> {
 impl Query<'_> {
     /// Waits for the next answer.
     async fn next(&mut self) -> Value {
-        let (Watcher { cluster, failing }, mut backoff) = (self.watcher, BACKOFF);
+        let (Watcher { cluster, failing, failures }, mut backoff) = (self.watcher, BACKOFF);
         loop {
             sleep_until(self.earliest).await;
             self.earliest = Instant::now() + GAP;
@@ -53,6 +60,7 @@ impl Query<'_> {
                 }
                 Err(error) => {
                     failing.borrow_mut().insert(self.path.to_string(), error.to_string());
+                    failures.update(|count| count + 1);
                     self.index = 0;
                     sleep(backoff.advance()).await;
                 }
@@ -70,9 +78,9 @@ impl Drop for Query<'_> {
 const NODES: &str = "/v1/catalog/nodes";
 
 impl<'a> Watcher<'a> {
-    pub(super) fn new(cluster: &'a Cluster) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, failures: &'a Cell<u64>) -> Self {
         let starting = (NODES.to_owned(), "the catalogs have not been read yet".to_owned());
-        Self { cluster, failing: RefCell::new([starting].into()) }
+        Self { cluster, failing: RefCell::new([starting].into()), failures }
     }
 
     pub(super) fn problem(&self) -> Option<String> {
