@@ -86,6 +86,8 @@ operations:
     id: acl_create_policy
     summary: Create a policy
     acl: acl:write
+    params:
+      keep-id: flag | Stores it under the `ID` in the body. Needs `acl:write` in the default namespace. Not in Consul.
     headers: [X-Praetor-Warning]
     body: Policy
     responses: &policy
@@ -135,6 +137,8 @@ operations:
     id: acl_create_role
     summary: Create a role
     acl: acl:write
+    params:
+      keep-id: flag | Stores it under the `ID` in the body. Needs `acl:write` in the default namespace. Not in Consul.
     body: Role
     responses: &role
       "200": Role | The role as it was stored.

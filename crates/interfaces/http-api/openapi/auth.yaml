@@ -78,6 +78,8 @@ operations:
     id: auth_create_binding_rule
     summary: Create a binding rule
     acl: acl:write
+    params:
+      keep-id: flag | Stores it under the `ID` in the body. Needs `acl:write` in the default namespace. Not in Consul.
     body: BindingRule
     responses: &binding_rule
       "200": BindingRule | The binding rule as it was stored.

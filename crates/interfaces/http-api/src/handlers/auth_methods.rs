@@ -2,7 +2,7 @@
 
 use super::{
     acl::{bad, name, plan_list, plan_one, stored, submit, undecodable, uuid},
-    common::{ReplyFuture, json_reply},
+    common::{ReplyFuture, json_reply, new_id},
     read_back::or_submitted,
 };
 use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
@@ -90,10 +90,7 @@ const RULE_ID_MISMATCH: &str = "BindingRule ID in URL and payload do not match";
 pub(crate) fn create_rule<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut rule = request::binding_rule(&body, &ctx.tenancy()).map_err(bad("BindingRule"))?;
-        if !rule.id.is_empty() {
-            return Err(HttpError::bad_request(RULE_ID_MISMATCH));
-        }
-        rule.id = ctx.agent().fresh_id();
+        rule.id = new_id(ctx, &rule.id, RULE_ID_MISMATCH).await?;
         write_rule(ctx, rule, true).await
     })
 }

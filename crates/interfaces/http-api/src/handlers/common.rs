@@ -7,6 +7,7 @@ use crate::{
     port::PortError,
     reply::{MetaHeaders, Reply},
 };
+use acl::{Level, Permission, Resource};
 use api::encode::{Array, Object};
 use types::{
     RequestError, Str,
@@ -17,6 +18,28 @@ use types::{
 /// Maps a successful write to an empty reply.
 pub(super) fn done(r: Result<(), PortError>) -> Result<Reply, HttpError> {
     r.map(|()| Reply::empty()).map_err(HttpError::from)
+}
+
+/// Validates the ID that a client has chosen with `keep-id`. That requires `acl:write` in the default namespace: the ID may be that of an
+/// object in any namespace, or the name of a prepared query, whose clients it would hijack.
+pub(super) async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
+    if ctx.config.acl_enabled {
+        let caller = ctx.agent().caller(&ctx.token()).await?;
+        caller.require(&Permission::of(Resource::Acl, Level::Write))?;
+    }
+    if !types::text::is_uuid(id) {
+        return Err(HttpError::bad_request("keep-id needs a UUID in the field ID"));
+    }
+    Ok(types::names::fold(id))
+}
+
+/// The ID of a new ACL object, whose body has `given`. Without `keep-id`, it must have none.
+pub(super) async fn new_id(ctx: &Ctx<'_>, given: &str, refusal: &'static str) -> Result<Str, HttpError> {
+    match given {
+        _ if ctx.params.has("keep-id") => kept_id(ctx, given).await,
+        "" => Ok(ctx.agent().fresh_id()),
+        _ => Err(HttpError::bad_request(refusal)),
+    }
 }
 
 pub(super) fn string_list(list: &[Str]) -> Reply {

@@ -1,6 +1,6 @@
 //! `/v1/query*`: prepared queries.
 
-use super::common::{ReplyFuture, failed, json_reply, submit};
+use super::common::{ReplyFuture, failed, json_reply, kept_id, submit};
 use crate::{
     context::{Ctx, parse_bool},
     error::HttpError,
@@ -8,7 +8,6 @@ use crate::{
     read::Read,
     reply::Reply,
 };
-use acl::{Level, Permission, Resource};
 use bytes::Bytes;
 use types::{
     Str,
@@ -99,19 +98,6 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
         store(ctx, submitted, true).await?;
         Ok(Reply::json(serde_json::json!({ "ID": id }).to_string()))
     })
-}
-
-/// Validates a prepared query ID that the client chose. Choosing one requires `acl:write`, because lookups try IDs before names: an ID
-/// equal to another query's name would hijack that query's clients.
-async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
-    if ctx.config.acl_enabled {
-        let caller = ctx.agent().caller(&ctx.token()).await?;
-        caller.require(&Permission::of(Resource::Acl, Level::Write))?;
-    }
-    if !types::text::is_uuid(id) {
-        return Err(HttpError::bad_request("keep-id needs a UUID in the field ID"));
-    }
-    Ok(types::names::fold(id))
 }
 
 pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {

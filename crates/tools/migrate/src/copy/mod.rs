@@ -2,6 +2,7 @@
 
 mod follow;
 mod guard;
+mod ids;
 mod plan;
 mod record;
 pub(crate) mod report;
@@ -91,6 +92,7 @@ pub async fn run(
         report,
         simulated: BTreeSet::new(),
         followed: None,
+        keeps_ids: false,
         is_in_sync: &Cell::default(),
     };
     let (follow, owner) = (copy.options.follow, copy.record.owner.clone());
@@ -142,6 +144,7 @@ pub(crate) async fn replicate(
         report,
         simulated,
         followed: None,
+        keeps_ids: true,
         is_in_sync,
     };
     copy.run(&dest_name).await.map(drop)
@@ -200,6 +203,8 @@ struct Copier<'a> {
     /// The namespaces that a dry run would have created.
     simulated: BTreeSet<Scope>,
     followed: Option<FollowedKeys>,
+    /// Whether ACL objects get the IDs that they have in the source.
+    keeps_ids: bool,
     /// Whether the last round of each group has left no conflict or error.
     is_in_sync: &'a Cell<bool>,
 }
@@ -384,6 +389,9 @@ impl Copier<'_> {
     ) -> Result<(), Error> {
         self.hold_back(group, &mut source, findings);
         let mut dest = self.read_dest(group, only).await?;
+        if self.keeps_ids && group == Group::Access && self.align_ids(&source, &dest).await? {
+            dest = self.read_dest(group, only).await?;
+        }
         let mut outcomes: BTreeMap<Step, write::Outcome> = BTreeMap::new();
         let mut written = BTreeSet::new();
         let mut progress = false;
@@ -443,6 +451,28 @@ impl Copier<'_> {
         Ok(())
     }
 
+    /// Returns whether it has changed anything. After a refusal, the plan still copies the content.
+    async fn align_ids(&mut self, source: &Listing, dest: &Listing) -> Result<bool, Error> {
+        let moves = ids::moves(source, dest, &self.options.selection);
+        if !moves.is_empty() {
+            self.confirm_clusters().await?;
+        }
+        let writer = Writer { cluster: self.dest, profile: &self.to, source, dest, keeps_ids: true };
+        for ids::Move { from, to } in &moves {
+            let step = Step {
+                action: to.map_or(Action::Delete, |_| Action::Update),
+                id: to.unwrap_or(from).clone(),
+            };
+            match writer.object(&step, dest.objects.get(from)).await? {
+                Ok(()) => self.report.step(&step),
+                Err(why) => {
+                    self.report.warn(&format!("{from} may keep another ID than in the source: {why}"));
+                }
+            }
+        }
+        Ok(!moves.is_empty())
+    }
+
     /// Executes `steps` against the destination and records their outcomes. Returns the steps that succeeded.
     async fn write(
         &mut self,
@@ -463,7 +493,9 @@ impl Copier<'_> {
             steps.iter().for_each(|step| finished(step, Ok(())));
             Ok(None)
         } else {
-            Writer { cluster: self.dest, profile: &self.to, source, dest }.apply(steps, finished).await
+            Writer { cluster: self.dest, profile: &self.to, source, dest, keeps_ids: self.keeps_ids }
+                .apply(steps, finished)
+                .await
         };
         self.record
             .update(done.iter().map(|step| plan::recorded(step, source)).collect())

@@ -1,6 +1,9 @@
 //! Executes the steps of a plan in the destination.
 
-use super::plan::{Action, Step};
+use super::{
+    ids,
+    plan::{Action, Step},
+};
 use crate::{
     Cluster, Error,
     carry::Profile,
@@ -27,6 +30,7 @@ pub(crate) struct Writer<'a> {
     pub(crate) profile: &'a Profile,
     pub(crate) source: &'a Listing,
     pub(crate) dest: &'a Listing,
+    pub(crate) keeps_ids: bool,
 }
 
 impl Writer<'_> {
@@ -46,7 +50,7 @@ impl Writer<'_> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for step in steps {
             if step.id.kind != Kind::Kv {
-                done(step, self.object(step).await?);
+                done(step, self.object(step, self.dest.objects.get(&step.id)).await?);
                 continue;
             }
             let op = self.kv_op(step).to_string();
@@ -121,8 +125,12 @@ impl Writer<'_> {
         Ok(outcome.map_err(|why| secrets.fold(why, |why, secret| why.replace(secret, "<hidden>"))))
     }
 
-    async fn object(&self, Step { action, id }: &Step) -> Result<Outcome, Error> {
-        let dest = self.dest.objects.get(id);
+    /// Executes a step that is not for a key. `dest` is the object that it changes.
+    pub(super) async fn object(
+        &self,
+        Step { action, id }: &Step,
+        dest: Option<&Object>,
+    ) -> Result<Outcome, Error> {
         match (self.source.objects.get(id).filter(|_| *action != Action::Delete), dest) {
             (Some(source), _) => self.put(id, source, dest).await,
             (None, Some(dest)) => self.delete(id, dest).await,
@@ -143,7 +151,15 @@ impl Writer<'_> {
                 None => return self.create_query(source).await,
             },
             Kind::Node | Kind::Service => return self.register(id, source, dest).await,
-            _ if dest.is_none() && !is_builtin(id) => (&routes(id.kind).0).into(),
+            _ if dest.is_none() && !is_builtin(id) => {
+                if self.keeps_ids
+                    && let Some(handle) = ids::free_handle(id, source, self.dest)
+                {
+                    body["ID"] = handle.into();
+                    params.push(("keep-id", String::new()));
+                }
+                (&routes(id.kind).0).into()
+            }
             _ => {
                 remove(&mut body, &["ExpirationTime"]);
                 if id.name == ANONYMOUS {

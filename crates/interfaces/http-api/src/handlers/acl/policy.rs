@@ -4,7 +4,7 @@ use super::{ReplyFuture, bad, name, plan_list, plan_one, submit, uuid, written};
 use crate::{
     context::Ctx,
     error::{HttpError, elide},
-    handlers::read_back::or_submitted,
+    handlers::{common::new_id, read_back::or_submitted},
     read::Read,
     reply::Reply,
 };
@@ -58,10 +58,7 @@ fn warning_header(warnings: &[String]) -> String {
 pub(crate) fn create_policy<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut policy = request::acl_policy(&body, &ctx.tenancy()).map_err(bad("Policy"))?;
-        if !policy.id.is_empty() {
-            return Err(HttpError::bad_request("Cannot specify the ID when creating a new policy"));
-        }
-        policy.id = ctx.agent().fresh_id();
+        policy.id = new_id(ctx, &policy.id, "Cannot specify the ID when creating a new policy").await?;
         write_policy(ctx, policy, true).await
     })
 }

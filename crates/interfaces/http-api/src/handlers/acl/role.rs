@@ -4,7 +4,10 @@ use super::{ReplyFuture, bad, name, plan_list, plan_one, submit, uuid, written};
 use crate::{
     context::Ctx,
     error::HttpError,
-    handlers::{common::json_reply, read_back::or_submitted},
+    handlers::{
+        common::{json_reply, new_id},
+        read_back::or_submitted,
+    },
     read::Read,
     reply::Reply,
 };
@@ -41,10 +44,7 @@ async fn write_role(ctx: &Ctx<'_>, role: types::acl::AclRole, create: bool) -> R
 pub(crate) fn create_role<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut role = request::acl_role(&body, &ctx.tenancy()).map_err(bad("Role"))?;
-        if !role.id.is_empty() {
-            return Err(HttpError::bad_request("Cannot specify the ID when creating a new role"));
-        }
-        role.id = ctx.agent().fresh_id();
+        role.id = new_id(ctx, &role.id, "Cannot specify the ID when creating a new role").await?;
         write_role(ctx, role, true).await
     })
 }
