@@ -50,15 +50,16 @@ impl ServerState {
 
 /// The last known tags of this datacenter's servers, including those that are down.
 #[derive(Default)]
-pub struct Formats(
-    Mutex<HashMap<u128, ServerState>>,
-    watch::Sender<bool>,
-    OnceLock<(Members, Option<GossipHandle>)>,
-);
+pub struct Formats {
+    servers: Mutex<HashMap<u128, ServerState>>,
+    strict: watch::Sender<bool>,
+    /// The LAN and the WAN.
+    pools: OnceLock<(Members, Option<GossipHandle>)>,
+}
 
 impl Formats {
     fn update(&self, members: &[Member], datacenter: &str) {
-        let mut seen = self.0.lock();
+        let mut seen = self.servers.lock();
         if seen.len() > SEEN_MAX {
             seen.clear();
         }
@@ -78,7 +79,7 @@ impl Formats {
         let present = servers().filter(|m| m.status != MemberStatus::Left);
         // If gossip lists no servers, keep the last default intention policy, so that an outage does not switch the mesh to default allow.
         if let Some(strict) = present.map(|m| !m.tag(STRICT_TAG).is_empty()).max() {
-            self.1.send_if_modified(|before| std::mem::replace(before, strict) != strict);
+            self.strict.send_if_modified(|before| std::mem::replace(before, strict) != strict);
         }
     }
 
@@ -86,7 +87,7 @@ impl Formats {
     /// error, because its format is unknown.
     pub fn refuse(&self, format: u8, mut ids: impl Iterator<Item = (u128, Str)>) -> Option<Str> {
         // Do not hold the lock while `ids` advances, because it may call `knows`.
-        ids.find_map(|(id, name)| match self.0.lock().get(&id) {
+        ids.find_map(|(id, name)| match self.servers.lock().get(&id) {
             Some(server) => server.holds_back(format).then(|| outdated_message(server, format)),
             None => Some(Str::from(needs_format(
                 format,
@@ -98,18 +99,18 @@ impl Formats {
     /// Returns an error message if any live server cannot apply a write in `format`. Unlike `refuse`, this includes servers outside the
     /// Raft configuration, because any of them may forward the write.
     pub fn refuse_now(&self, format: u8) -> Option<Str> {
-        let seen = self.0.lock();
+        let seen = self.servers.lock();
         seen.values().filter(|s| s.alive && s.holds_back(format)).map(|s| outdated_message(s, format)).min()
     }
 
     /// Sets the pools whose members [`Self::refuse_for_agents`] examines.
     pub fn set_pools(&self, lan: &Members, wan: Option<&GossipHandle>) {
-        self.2.get_or_init(|| (lan.clone(), wan.cloned()));
+        self.pools.get_or_init(|| (lan.clone(), wan.cloned()));
     }
 
     /// Returns an error message if an agent of this datacenter, or a server of a federated one, could not read a write in `format`.
     pub fn refuse_for_agents(&self, format: u8) -> Option<Str> {
-        let Some((lan, wan)) = self.2.get() else {
+        let Some((lan, wan)) = self.pools.get() else {
             return Some(Str::new_static("the versions of the agents are not known yet; try again"));
         };
         let lists: Vec<_> = wan.iter().map(GossipHandle::members).chain([lan.all()]).collect();
@@ -118,12 +119,12 @@ impl Formats {
 
     /// Whether gossip has listed a server since this agent started.
     pub fn knows(&self, id: u128) -> bool {
-        self.0.lock().contains_key(&id)
+        self.servers.lock().contains_key(&id)
     }
 
     /// Whether a server has reported that it stopped applying the log.
     pub fn is_stopped(&self, id: u128) -> bool {
-        self.0.lock().get(&id).is_some_and(|s| s.stopped)
+        self.servers.lock().get(&id).is_some_and(|s| s.stopped)
     }
 }
 
@@ -171,7 +172,7 @@ pub fn follow(
     raft: Option<RaftHandle>,
     tasks: &Tasks,
 ) -> watch::Receiver<bool> {
-    let strict = formats.1.subscribe();
+    let strict = formats.strict.subscribe();
     let (members, shutdown) = (members.clone(), tasks.shutdown().clone());
     let datacenter = settings.datacenter.clone();
     tasks.spawn_critical("formats", async move {
@@ -265,7 +266,7 @@ mod tests {
     fn one_server_that_denies_is_enough() {
         let (formats, mut strict) = (Formats::default(), server(1, None, MemberStatus::Failed));
         strict.tags.insert(STRICT_TAG.into(), "1".into());
-        let denies = formats.1.subscribe();
+        let denies = formats.strict.subscribe();
         formats.update(&[strict.clone(), server(2, None, MemberStatus::Alive)], "dc1");
         assert!(*denies.borrow());
         formats.update(&[Member { status: MemberStatus::Left, ..strict.clone() }], "dc1");
