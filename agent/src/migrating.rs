@@ -39,12 +39,19 @@ impl Migrating {
 
     /// Starts the task that carries out `migrate finish`.
     pub(crate) fn start(&self, base: &Base, server: &Server, service: &Arc<Service>) {
+        let disk = server.consensus.raft().disk();
+        let spare_bytes = move || {
+            let status = *disk.borrow();
+            status.space.map(|space| space.free.saturating_sub(status.reserved))
+        };
         let finisher = Finisher {
             datacenter: base.config.load().node.datacenter.0.clone(),
             service: service.clone(),
             consensus: server.consensus.clone(),
             hub: server.hub.clone(),
             consul: self.0.clone(),
+            clock: base.world.clock.clone(),
+            spare_bytes: Box::new(spare_bytes),
             unpack: http_api::unpack_snapshot,
         };
         base.tasks.spawn_cancellable("migration", finisher.run());

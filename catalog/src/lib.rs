@@ -57,6 +57,7 @@ pub use changes::{ApplyCtx, ChangeSet};
 pub use directory::topics::{topics_of, wake_topics};
 pub use draft::Draft;
 pub use export_resources::writes_exports;
+pub use migration::{Copied, TakeOverTrial};
 pub use query::{
     all_namespaces::spans_namespaces, difference::InstanceChanges, lists_service_names, run_query,
     run_services_filtered, select_instances, sort_near,

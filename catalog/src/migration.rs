@@ -4,6 +4,7 @@ use crate::{
     catalog,
     changes::{ApplyCtx, ChangeSet},
     scope::Scope,
+    snapshot::Loader,
     store::{
         Store,
         nodes::{NodeRow, RowKey},
@@ -11,9 +12,9 @@ use crate::{
 };
 use std::sync::Arc;
 use types::{
-    Str, Tenancy,
+    PeerName, Str, Tenancy,
     command::{Deregister, Register},
-    entry::ConfigEntry,
+    entry::{ConfigEntry, EntryKey, EntryKind},
     format::Rules,
     migration::{Finish, MIRROR_KEY, MIRRORED_HEALTH},
     record::{HealthCheck, NodeService, SERF_HEALTH, Session},
@@ -45,16 +46,76 @@ fn registrations(row: &NodeRow) -> impl Iterator<Item = Register> {
     services.map(move |service| Register { service, ..node.clone() }).chain([last])
 }
 
+/// An object of the default namespace that the bridge copies from Consul.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Copied {
+    /// The token with this accessor.
+    Token(Str),
+    /// The policy with this ID.
+    Policy(Str),
+    /// The role with this ID.
+    Role(Str),
+    /// The auth method with this name.
+    AuthMethod(Str),
+    /// The binding rule with this ID.
+    BindingRule(Str),
+    /// A config entry.
+    Entry(EntryKey),
+    /// All intentions, for a request that does not name its destination.
+    Intentions,
+    /// The prepared query with this ID.
+    Query(Str),
+    /// The mirror of the node with this name, with its services and checks.
+    Node(Str),
+}
+
+/// Finds out whether a take-over would be refused, and changes nothing.
+#[derive(Default)]
+pub struct TakeOverTrial(Loader);
+
+impl TakeOverTrial {
+    /// Loads the next chunk of Consul's converted state.
+    pub fn push(&mut self, chunk: &[u8]) {
+        self.0.push(chunk);
+    }
+
+    /// Applies it to a copy of `own`.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub fn finish(self, own: &Store, now_ms: u64) -> Result<(), Str> {
+        let consul = self.0.finish().map_err(|e| Str::from(e.to_string()))?;
+        let ctx = ApplyCtx { index: own.row_index().max(consul.row_index()) + 1, proposed_at_ms: now_ms };
+        own.taken_over(&ctx, consul).map(drop)
+    }
+}
+
 impl Store {
     /// How far `migrate finish` has come, if it was ever run.
     pub fn finish(&self) -> Option<&Finish> {
         self.finish.as_ref()
     }
 
-    /// The last change of ACLs, config entries or prepared queries, which the bridge copies.
-    pub fn copied_index(&self) -> u64 {
-        let entries = self.entries.iter().map(|(_, table)| table.index());
-        entries.chain(self.acl.state.changed).fold(self.queries.index, u64::max)
+    /// The index of the object's last change, or `None` if it does not exist.
+    pub fn copied_index(&self, object: &Copied) -> Option<u64> {
+        let tenancy = &Tenancy::default();
+        let index = match object {
+            Copied::Token(accessor) => self.acl.token(accessor)?.index,
+            Copied::Policy(id) => self.acl.policy(id)?.index,
+            Copied::Role(id) => self.acl.role(id)?.index,
+            Copied::AuthMethod(name) => self.acl.method(tenancy, name)?.index,
+            Copied::BindingRule(id) => self.acl.rule(id)?.index,
+            Copied::Entry(key) => self.entry_table(tenancy)?.get(key)?.index,
+            Copied::Intentions => {
+                return Some(self.entry_table(tenancy)?.kind_index(EntryKind::ServiceIntentions));
+            }
+            Copied::Node(name) => {
+                let row = self.node_row(tenancy, &PeerName::default(), name)?;
+                return Some(row.services_index.max(row.checks_index));
+            }
+            Copied::Query(id) => self.queries.get(id)?.index,
+        };
+        Some(index.modify)
     }
 
     pub(crate) fn set_finish(&mut self, finish: Finish) -> Result<(), Str> {
@@ -65,14 +126,36 @@ impl Store {
         Ok(())
     }
 
+    pub(crate) fn seal(&mut self, restore: &Str) -> Result<(), Str> {
+        let allow_loss = self
+            .finish()
+            .and_then(Finish::running)
+            .ok_or(Str::new_static("migrate finish is not running"))?;
+        self.set_finish(Finish::Sealed { allow_loss, restore: restore.clone() })
+    }
+
+    /// After a success, any take-over uses a snapshot that is yet to be taken.
+    pub(crate) fn unseal(&mut self) -> Result<(), Str> {
+        match self.finish.clone() {
+            Some(Finish::Sealed { allow_loss, .. }) => self.set_finish(Finish::Running { allow_loss }),
+            Some(other) => self.set_finish(other),
+            None => Ok(()),
+        }
+    }
+
     /// Keys and sessions keep their IDs and indexes, so that locks and check-and-set operations go on. The caller wakes all queries.
     ///
     /// # Errors
     /// Nothing was changed.
-    pub(crate) fn take_over(&mut self, ctx: &ApplyCtx, consul: Self) -> Result<(), Str> {
-        if !matches!(self.finish, Some(Finish::Running { .. })) {
-            return Err("migrate finish is not running".into());
+    pub(crate) fn take_over(&mut self, ctx: &ApplyCtx, id: &Str, consul: Self) -> Result<(), Str> {
+        if !matches!(&self.finish, Some(Finish::Sealed { restore, .. }) if restore == id) {
+            return Err("Consul may have accepted a write since its snapshot".into());
         }
+        *self = self.taken_over(ctx, consul)?;
+        Ok(())
+    }
+
+    fn taken_over(&self, ctx: &ApplyCtx, consul: Self) -> Result<Self, Str> {
         let (mut next, changes) = (self.clone(), &mut ChangeSet::new());
         next.take_external_nodes(ctx, &consul, changes)?;
         next.take_entries(ctx, &consul, changes);
@@ -82,8 +165,7 @@ impl Store {
         next.adopt_sessions(ctx, changes);
         next.begin(ctx, changes).refresh_instances();
         next.finish = Some(Finish::Done);
-        *self = next;
-        Ok(())
+        Ok(next)
     }
 
     fn default_nodes(&self) -> Vec<Arc<NodeRow>> {
@@ -106,6 +188,12 @@ impl Store {
             let node = &row.node;
             if self.node_row(&node.tenancy, &node.peer, &node.name).is_some_and(has_agent) {
                 continue;
+            }
+            // A registration would rename that node.
+            if let Some(twin) = self.node_with_id(&node.tenancy, &node.id).filter(|twin| has_agent(twin)) {
+                return Err(
+                    format!("the external node {}: it has the ID of {}", node.name, twin.node.name).into()
+                );
             }
             for request in registrations(row) {
                 self.edit(ctx, changes, |edit| catalog::register(edit, &request, Rules::Revised))

@@ -71,7 +71,7 @@ impl Store {
         // New indexes must exceed every index that clients have seen, and every index of a restored row.
         let floor = ctx.index.max(restored.row_index()).max(restored.lineage.floor) + 1;
         if matches!(command, Command::Migration(_)) {
-            self.take_over(&ApplyCtx { index: floor, ..*ctx }, restored)?;
+            self.take_over(&ApplyCtx { index: floor, ..*ctx }, id, restored)?;
         } else {
             *self = restored;
         }

@@ -299,9 +299,11 @@ class Fleet:
         self.secondary.start_consul()
 
     def start_clients(self) -> None:
+        # Tokens are replicated in order, so the others have arrived with this one.
+        self.token("last token")
         for dc in self.datacenters:
             server = dc.servers["consul"][0]
-            server.shows("acl/tokens", dc.clients[-1].name)
+            server.shows("acl/tokens", "last token")
             server.shows("connect/ca/roots", "BEGIN CERTIFICATE")
             on_all(dc.clients, Machine.start_agent)
         for dc in self.datacenters:

@@ -11,13 +11,14 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 GUIDE = (REPOSITORY / "docs/how-to/migration-bridge.md").read_text()
 STEPS = {name: textwrap.dedent(text) for name, text in re.findall(r"```sh (\S+)\n(.*?) *```", GUIDE, re.DOTALL)}
-ADDRESSES = {"old": "127.0.1.1", "new": "127.0.2.1", "web": "127.0.3.1", "db": "127.0.3.2"}
+ADDRESSES = {"old": "127.0.1.1", "old2": "127.0.1.2", "old3": "127.0.1.3", "new": "127.0.2.1", "web": "127.0.3.1", "db": "127.0.3.2"}
 ROOT = "a0000000-0000-4000-8000-00000000000a"
 WAIT_S = int(os.environ.get("PRAETOR_TEST_TIMEOUT", "120"))
 
@@ -33,6 +34,24 @@ def wait_for(what: str, attempt: Callable[[], Any], pause: float = 0.1) -> Any:
             error = failed
         time.sleep(pause)
     raise RuntimeError(f"no {what}: {error}")
+
+
+def during_reload(directory: Path, command: Callable[[], object], meanwhile: Callable[[], object]) -> None:
+    """Runs a command that reloads the agent of a configuration directory. A named pipe there holds up that reload for `meanwhile`."""
+    pipe = directory / "zz-pipe.hcl"
+    os.mkfifo(pipe)
+    with ThreadPoolExecutor(1) as pool:
+        done = pool.submit(command)
+
+        def open_once_read() -> int:
+            assert not done.done(), done.exception() or f"{directory} was not read"
+            return os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
+
+        descriptor = wait_for("the reload", open_once_read)
+        meanwhile()
+        pipe.unlink()
+        os.close(descriptor)
+        done.result()
 
 
 def request(host: str, method: str, path: str, body: object = None, token: str = ROOT) -> tuple[int, str]:
@@ -94,7 +113,6 @@ class Pair:
         process.wait()
 
     def configure(self, host: str, cluster: str, **tokens: str) -> None:
-        is_server = host == cluster
         settings: dict[str, object] = {
             "node_name": host,
             "data_dir": f"{host}.data",
@@ -108,9 +126,11 @@ class Pair:
             "limits": {"http_max_conns_per_client": self.connections},
             "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT, "dns": ROOT, **tokens}},
         }
-        if is_server:
+        if host.startswith(cluster):
+            settings |= {"server": True, "performance": {"raft_multiplier": 2}, "autopilot": {"server_stabilization_time": "1s"}}
+        if host == cluster:
             files = {"ca_file": "consul-agent-ca.pem", "cert_file": "dc1-server-consul-0.pem", "key_file": "dc1-server-consul-0-key.pem"}
-            settings |= {"server": True, "bootstrap_expect": 1, "ports": {"https": 8501}, "tls": {"https": files}}
+            settings |= {"bootstrap_expect": 1, "ports": {"https": 8501}, "tls": {"https": files}}
         (self.root / f"{host}.json").write_text(json.dumps(settings))
 
     def start(self, host: str, cluster: str) -> None:

@@ -7,9 +7,7 @@ CONSUL may be Praetor too. It runs in network, mount and PID namespaces of its o
 
 import contextlib
 import itertools
-import os
 import time
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -19,36 +17,18 @@ from deployment import isolated
 from fleet import Fleet, Machine, https
 from histories import Clients, Watcher
 from loops import Loop, now, on_all
-from pair import wait_for
+from pair import during_reload
 from peer_cluster import until
 from services import Mesh
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from deployment import Deployment
     from fleet import Datacenter
 
 IDLE_S = 5
 """How long an idle catalog is observed. The bridge renews its lock twice in that time."""
-
-
-def kill_during_reload(victim: Machine, server: Machine, command: Callable[[], object]) -> None:
-    """Runs a command that reloads `server`. A named pipe among its files holds up that reload until `victim` is dead."""
-    pipe = server.root / "etc/consul.d/zz-pipe.hcl"
-    os.mkfifo(pipe)
-    with ThreadPoolExecutor(1) as pool:
-        done = pool.submit(command)
-
-        def open_once_read() -> int:
-            assert not done.done(), done.exception() or f"{server.name} was not reloaded"
-            return os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
-
-        descriptor = wait_for("the reload", open_once_read)
-        victim.kill_agent()
-        pipe.unlink()
-        os.close(descriptor)
-        done.result()
 
 
 class Rehearsal:
@@ -172,7 +152,7 @@ class Rehearsal:
         on_all(old, lambda host: host.bridge_step("freeze"))
         command = partial(dc.admin.bridge_step, "finish", NEW=https(asked))
         if kills_leader:
-            kill_during_reload(leader, old[-1], command)
+            during_reload(old[-1].root / "etc/consul.d", command, leader.kill_agent)
         else:
             command()
         ended = now()

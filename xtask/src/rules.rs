@@ -157,7 +157,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("outbound", &["types", "runtime", "tls"]),
     ("checks", &["types", "api", "disk", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
     ("federation", &["types", "faults", "rpc", "runtime", "tls"]),
-    ("migration", &["types", "api", "api-client", "catalog", "rpc", "runtime"]),
+    ("migration", &["types", "api", "api-client", "catalog", "overload", "poll", "rpc", "runtime"]),
     ("leader", &["types", "connect-ca", "faults", "rpc", "runtime", "telemetry", "api"]),
     (
         "membership",
@@ -243,6 +243,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "syntax",
             "connect-ca",
             "demo",
+            "exposition",
             "gateway-process",
             "mesh",
             "mesh-import",

@@ -150,6 +150,8 @@ impl Store {
             Command::Migration(MigrationCommand::Fail(why)) => {
                 answer(self.set_finish(Finish::Failed(why.clone())))
             }
+            Command::Migration(MigrationCommand::Seal(restore)) => answer(self.seal(restore)),
+            Command::Migration(MigrationCommand::Unseal) => answer(self.unseal()),
             Command::RestoreAbort => {
                 self.staging = None;
                 CommandResponse::Ok

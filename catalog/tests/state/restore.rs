@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use types::{
     Tenancy,
     command::{Command, CommandResponse, KvOp},
-    migration::{MIRROR_KEY, MIRRORED_HEALTH, MigrationCommand},
+    migration::{Finish, MIRROR_KEY, MIRRORED_HEALTH, MigrationCommand},
     query::{Query, QueryResult},
     record::Session,
 };
@@ -274,8 +274,18 @@ fn a_take_over_keeps_the_locks_of_healthy_hosts_and_happens_once() {
     };
     let begin = Command::Migration(MigrationCommand::Begin { allow_loss: false });
     assert!(!take_over(&mut w) && value(&w, "copied").0.is_some());
-    w.apply(begin.clone());
+    let (seal, unseal) = (
+        |id: &str| Command::Migration(MigrationCommand::Seal(id.into())),
+        Command::Migration(MigrationCommand::Unseal),
+    );
+    for command in [seal("r"), begin.clone(), seal("other"), seal("r"), unseal.clone()] {
+        w.apply(command);
+        let is_sealed = matches!(w.store.finish(), Some(Finish::Sealed { restore, .. }) if restore == "r");
+        assert!(is_sealed || !take_over(&mut w));
+    }
+    w.apply(seal("r"));
     assert!(take_over(&mut w) && w.changes.everything);
+    assert_ne!(w.apply(unseal), CommandResponse::Ok);
 
     let entry =
         |w: &World, key: &str| match w.read(&Query::KvGet { tenancy: Tenancy::default(), key: key.into() }).0
@@ -295,4 +305,18 @@ fn a_take_over_keeps_the_locks_of_healthy_hosts_and_happens_once() {
     set(&mut w, "later", "v");
     assert_ne!(w.apply(begin), CommandResponse::Ok);
     assert!(!take_over(&mut w) && value(&w, "later").0.is_some());
+}
+
+#[test]
+fn a_trial_finds_the_external_node_that_a_take_over_would_refuse() {
+    let mut w = World::default();
+    w.ok(host("agent", 1, false, "passing"));
+    for (id, is_accepted) in [(1, false), (2, true)] {
+        let (mut consul, mut trial) = (World::default(), catalog::TakeOverTrial::default());
+        consul.ok(with(node("outside", id), service("db")));
+        snapshot_chunks(&consul.store).iter().for_each(|chunk| trial.push(chunk));
+        let verdict = trial.finish(&w.store, 0);
+        assert_eq!(verdict.is_ok(), is_accepted);
+        assert!(verdict.err().is_none_or(|why| why.starts_with("the external node outside")));
+    }
 }

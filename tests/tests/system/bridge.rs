@@ -21,3 +21,8 @@ fn a_host_moves_and_returns_and_a_failing_source_deletes_nothing() -> Result<()>
 fn both_clusters_share_locks_and_finish_loses_no_write() -> Result<()> {
     run(&["--finish", "1000"])
 }
+
+#[test]
+fn finish_names_each_mistake_and_outlives_its_command_and_consuls_leader() -> Result<()> {
+    run(&["--interrupt"])
+}

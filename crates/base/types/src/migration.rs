@@ -22,6 +22,23 @@ pub enum Finish {
     Failed(Str),
     /// This cluster owns the data.
     Done,
+    /// Like [`Self::Running`], but the snapshot for the take-over may have been taken, so a later write to Consul could be lost.
+    Sealed {
+        /// As in [`Self::Running`].
+        allow_loss: bool,
+        /// The only restore that may take over.
+        restore: Str,
+    },
+}
+
+impl Finish {
+    /// `Some(allow_loss)` while the leader has to work on it.
+    pub fn running(&self) -> Option<bool> {
+        match self {
+            Self::Running { allow_loss } | Self::Sealed { allow_loss, .. } => Some(*allow_loss),
+            Self::Failed(_) | Self::Done => None,
+        }
+    }
 }
 
 /// Changes the [`Finish`]. Each is refused once that is done.
@@ -41,4 +58,8 @@ pub enum MigrationCommand {
         /// How many chunks it has.
         chunks: u32,
     },
+    /// Announces the snapshot that this restore will stage.
+    Seal(Str),
+    /// Voids that snapshot, because Consul may have applied a write since.
+    Unseal,
 }

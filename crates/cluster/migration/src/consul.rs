@@ -1,11 +1,16 @@
 //! The HTTP APIs of Consul's servers.
 
-use api_client::{ApiResponse, Client, RelayError};
+use crate::connections::Connections;
+use api_client::{ApiResponse, Client, RelayError, Room};
 use bytes::Bytes;
-use rpc::{ViewHub, migration::is_rate_limited};
+use rpc::{
+    ViewHub,
+    migration::{CONSUL_TIMEOUT, is_rate_limited},
+};
 use runtime::Tasks;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -17,8 +22,8 @@ use types::{SecretToken, Str};
 
 /// After this, the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// It outlasts the 7 s for which Consul holds a request during an election.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const FILTERED: &str = "x-consul-results-filtered-by-acls";
+const NAMES_MAX: usize = 10;
 
 /// How to reach Consul's servers.
 pub struct Settings<'a> {
@@ -62,6 +67,37 @@ pub struct Consul {
     turn: AtomicUsize,
     pub(crate) token: SecretToken,
     pub(crate) hub: Arc<ViewHub>,
+    pub(crate) connections: Connections,
+}
+
+/// How to wait for a response.
+#[derive(Clone, Copy)]
+pub(crate) struct Patience {
+    /// Whether another server may be asked after one has failed to respond.
+    pub(crate) is_repeatable: bool,
+    pub(crate) limit: Duration,
+    pub(crate) room: Room,
+}
+
+impl Default for Patience {
+    fn default() -> Self {
+        Self { is_repeatable: true, limit: CONSUL_TIMEOUT, room: |_, _| Ok(()) }
+    }
+}
+
+/// The first few of `names` in order, or `None` if there are none.
+pub(crate) fn listed(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+    let names = Vec::from_iter(BTreeSet::from_iter(names.into_iter().map(|name| name.to_string())));
+    match names.len() {
+        0 => None,
+        1..=NAMES_MAX => Some(names.join(", ")),
+        all => Some(format!("{} and {} more", names[..NAMES_MAX].join(", "), all - NAMES_MAX)),
+    }
+}
+
+/// Refuses with `what`, if there are any `names`.
+pub(crate) fn none_of(what: &str, names: impl IntoIterator<Item = impl ToString>) -> Result<(), Stop> {
+    listed(names).map_or(Ok(()), |names| Err(Stop::Refused(format!("{what}: {names}"))))
 }
 
 /// Sends one request to one server.
@@ -70,11 +106,14 @@ pub(crate) async fn ask(
     request: (&str, &str),
     token: &SecretToken,
     body: Bytes,
-    limit: Duration,
+    Patience { limit, room, .. }: Patience,
 ) -> Result<ApiResponse, RelayError> {
-    let late =
-        || RelayError { is_sent: true, reason: format!("{}: no response within {limit:?}", server.shown()) };
-    timeout(limit, server.relay(request, token, body, CONNECT_TIMEOUT))
+    let late = || RelayError {
+        is_sent: true,
+        reason: format!("{}: no response within {limit:?}", server.shown()),
+        shed: None,
+    };
+    timeout(limit, server.relay(request, token, body, CONNECT_TIMEOUT, room))
         .await
         .unwrap_or_else(|_elapsed| Err(late()))
 }
@@ -82,22 +121,32 @@ pub(crate) async fn ask(
 /// Fails unless the status is 200.
 pub(crate) fn succeeded(target: &str, answer: Result<ApiResponse, RelayError>) -> Result<ApiResponse, Stop> {
     let answer = answer.map_err(|e| Stop::Failed(format!("Consul at {e}")))?;
-    if answer.status == 200 {
-        return Ok(answer);
-    }
-    let text = String::from_utf8_lossy(&answer.body[..answer.body.len().min(500)]);
-    let why = format!("Consul answers {target} with status {}: {}", answer.status, text.trim());
-    Err(if matches!(answer.status, 429 | 500..) { Stop::Failed(why) } else { Stop::Refused(why) })
+    if answer.status == 200 { Ok(answer) } else { Err(refusal(target, answer.status, &answer.body)) }
+}
+
+pub(crate) fn refusal(target: &str, status: u16, body: &[u8]) -> Stop {
+    let text = String::from_utf8_lossy(&body[..body.len().min(500)]);
+    let why = format!("Consul answers {target} with status {status}: {}", text.trim());
+    if matches!(status, 429 | 500..) { Stop::Failed(why) } else { Stop::Refused(why) }
 }
 
 /// The JSON of a successful response that ACLs have not filtered.
-pub(crate) fn json(target: &str, answer: Result<ApiResponse, RelayError>) -> Result<Value, Stop> {
+pub(crate) fn json<T: DeserializeOwned>(
+    target: &str,
+    answer: Result<ApiResponse, RelayError>,
+) -> Result<T, Stop> {
     let answer = succeeded(target, answer)?;
-    if answer.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true") {
+    if answer.headers.get(FILTERED).is_some_and(|value| value == "true") {
         return Err(Stop::Refused(format!("ACLs hide part of Consul's {target} from the bridge's token")));
     }
-    serde_json::from_slice(&answer.body)
-        .map_err(|_invalid| Stop::Refused(format!("Consul's {target} is not JSON")))
+    // The decoder's message could quote a secret.
+    serde_json::from_slice(&answer.body).map_err(|e| {
+        Stop::Refused(format!(
+            "Consul's {target} has an unexpected form at line {}, column {}",
+            e.line(),
+            e.column()
+        ))
+    })
 }
 
 impl Consul {
@@ -113,6 +162,7 @@ impl Consul {
                 "client-cert" => Some(settings.cert_file),
                 "client-key" => Some(settings.key_file),
                 "tls-server-name" => Some(settings.server_name),
+                "token" => Some(settings.token.expose()),
                 _ => None,
             };
             api_client::Settings::read(&flag, &|_| None, drop)
@@ -120,22 +170,29 @@ impl Consul {
                 .map_err(|source| InvalidSettings { address: address.clone(), source })
         };
         let servers = settings.addresses.iter().map(client).collect::<Result<_, _>>()?;
-        Ok(Self { servers, turn: AtomicUsize::new(0), token: settings.token.clone(), hub })
+        Ok(Self {
+            servers,
+            turn: AtomicUsize::new(0),
+            token: settings.token.clone(),
+            hub,
+            connections: Connections::default(),
+        })
     }
 
-    /// Tries the servers in turn until one responds. Unless it `is_repeatable`, the request reaches at most one.
+    /// Tries the servers in turn until one responds. Unless it is repeatable, the request reaches at most one.
     pub(crate) async fn ask_any(
         &self,
         request: (&str, &str),
         token: &SecretToken,
         body: &Bytes,
-        (is_repeatable, limit): (bool, Duration),
+        patience: Patience,
     ) -> Result<ApiResponse, RelayError> {
-        let mut last = Err(RelayError { is_sent: false, reason: "no address is configured".to_owned() });
+        let mut last =
+            Err(RelayError { is_sent: false, reason: "no address is configured".to_owned(), shed: None });
         let first = self.turn.load(Ordering::Relaxed);
         for turn in first..first + self.servers.len() {
             let answer =
-                ask(&self.servers[turn % self.servers.len()], request, token, body.clone(), limit).await;
+                ask(&self.servers[turn % self.servers.len()], request, token, body.clone(), patience).await;
             // A refusal says more than that another server is down.
             if last.is_ok() && answer.as_ref().is_err_and(|error| !error.is_sent) {
                 continue;
@@ -143,12 +200,12 @@ impl Consul {
             last = answer;
             let tries_next = match &last {
                 Ok(answer) if answer.status == 500 && answer.body.ends_with(b"No cluster leader") => {
-                    is_repeatable
+                    patience.is_repeatable
                 }
                 // This one alone may be frozen.
                 Ok(answer) if is_rate_limited(answer.status, &answer.body) => true,
-                Ok(_) => break,
-                Err(error) => is_repeatable || !error.is_sent,
+                Ok(_) | Err(RelayError { shed: Some(_), .. }) => break,
+                Err(error) => patience.is_repeatable || !error.is_sent,
             };
             self.turn.fetch_max(turn + 1, Ordering::Relaxed);
             if !tries_next {
@@ -165,10 +222,10 @@ impl Consul {
         target: &str,
         body: Bytes,
     ) -> Result<ApiResponse, RelayError> {
-        self.ask_any((method, target), &self.token, &body, (true, REQUEST_TIMEOUT)).await
+        self.ask_any((method, target), &self.token, &body, Patience::default()).await
     }
 
-    pub(crate) async fn get(&self, target: &str) -> Result<Value, Stop> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Stop> {
         json(target, self.call("GET", target, Bytes::new()).await)
     }
 }

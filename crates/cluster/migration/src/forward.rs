@@ -1,23 +1,50 @@
 //! Sends a client's request to Consul, and translates what differs for a mirrored node.
 
-use crate::consul::{Consul, REQUEST_TIMEOUT};
-use api_client::ApiResponse;
+use crate::{
+    connections::Slot,
+    consul::{Consul, FILTERED, Patience},
+    rows::Agent,
+    written,
+};
+use api_client::{ApiResponse, RelayError};
 use bytes::Bytes;
+use catalog::{Copied, Store};
+use futures_util::future::OptionFuture;
+use poll::Backoff;
 use rpc::{
-    migration::{Effect, HttpCall, HttpReply},
+    migration::{CONSUL_TIMEOUT, Effect, HttpCall, HttpReply},
     ports::ConsulServers,
 };
 use runtime::BoxFuture;
 use serde_json::Value;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, sleep_until, timeout},
+};
 use types::{
-    PeerName, RequestError, SecretToken, Str, Tenancy, acl::ANONYMOUS_SECRET, migration::MIRRORED_HEALTH,
+    PeerName, RequestError, SecretToken, Str, Tenancy,
+    acl::ANONYMOUS_SECRET,
+    error::text::shed,
+    migration::MIRRORED_HEALTH,
+    query::{Query, QueryResult},
     record::SERF_HEALTH,
 };
 
-/// How long the response to a write waits for the bridge's copy of it.
-const COPY_TIMEOUT: Duration = Duration::from_secs(3);
+const TURN_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest wait of a blocking query. Zero would select Consul's default.
+const POLL_WAIT: Duration = Duration::from_millis(1);
+/// How long a new session waits for the mirror of its checks.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(2);
+const SESSION_RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(400));
+/// How long the response to a registration waits for its mirror.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Counts a large response towards the memory budget while it arrives, because every reader gets a copy of its own.
+fn find_room(buffered: usize, more: usize) -> Result<(), RequestError> {
+    if buffered + more < overload::LARGE_BYTES { Ok(()) } else { overload::current::keep(more) }
+}
 
 /// Renames a check in the `NodeChecks` of a session, or of each in a list.
 fn rename_check(sessions: &mut Value, from: &str, to: &str) {
@@ -42,35 +69,126 @@ fn reply(call: &HttpCall, answer: ApiResponse) -> HttpReply {
     HttpReply { status: answer.status, headers, body }
 }
 
+/// The request's path and query. A blocking query waits for `wait`.
+fn target(call: &HttpCall, wait: Duration) -> String {
+    let mut query = Vec::from_iter((!call.query.is_empty()).then(|| call.query.to_string()));
+    query.extend((!wait.is_zero()).then(|| format!("wait={}ms", wait.as_millis().max(1))));
+    format!("{}{}{}", call.path, if query.is_empty() { "" } else { "?" }, query.join("&"))
+}
+
+/// Whether Consul has refused a session for the state of its node or checks. It was not created.
+fn lacks_health(answer: &ApiResponse) -> bool {
+    let text = String::from_utf8_lossy(&answer.body);
+    answer.status == 500
+        && ["Missing check", "Missing node", "is in critical state"].iter().any(|part| text.contains(part))
+}
+
 impl Consul {
-    /// A node whose agent runs in this cluster is a mirror in Consul, where its `serfHealth` has another ID.
-    fn body_for_consul(&self, call: &HttpCall) -> Bytes {
-        let has_agent = |node| {
-            self.hub.load().check_on(&Tenancy::default(), &PeerName::default(), node, SERF_HEALTH).is_some()
-        };
-        if call.path == "/v1/session/create"
-            && let Ok(session) = serde_json::from_slice::<Value>(&call.body)
-            && session["Node"].as_str().is_some_and(has_agent)
-        {
-            let mut session = session.clone();
-            rename_check(&mut session, SERF_HEALTH, MIRRORED_HEALTH);
-            return session.to_string().into();
-        }
-        call.body.clone()
+    /// The body of a request for a session whose agent runs in this cluster. Its node is a mirror in Consul, where `serfHealth` has another ID.
+    fn session_of_mirror(&self, call: &HttpCall) -> Option<Bytes> {
+        let mut session: Value =
+            (call.path == "/v1/session/create").then(|| serde_json::from_slice(&call.body).ok())??;
+        self.hub.load().check_on(
+            &Tenancy::default(),
+            &PeerName::default(),
+            session["Node"].as_str()?,
+            SERF_HEALTH,
+        )?;
+        rename_check(&mut session, SERF_HEALTH, MIRRORED_HEALTH);
+        Some(session.to_string().into())
     }
 
-    /// Waits for the bridge to copy a write, so that its client can read it, or use its token, through this cluster.
-    async fn await_copy(&self, written: &Bytes, index_before: u64) {
-        let written = serde_json::from_slice::<Value>(written).unwrap_or_default();
-        loop {
-            let store = self.hub.load().clone();
-            let lacks_token = written["SecretID"]
-                .as_str()
-                .is_some_and(|secret| store.acl_token_by_secret(secret).is_none());
-            if store.copied_index() > index_before && !lacks_token {
-                return;
+    /// Sends `call` with `body` once it has its turn, if it needs one.
+    async fn ask_in_turn(
+        &self,
+        token: &SecretToken,
+        call: &HttpCall,
+        body: &Bytes,
+        wait: Duration,
+    ) -> Result<ApiResponse, RequestError> {
+        let is_write = call.effect == Effect::Write;
+        let (turns, patience) = match call.effect {
+            Effect::Read { .. } => (
+                (wait <= POLL_WAIT).then_some(&self.connections.reads),
+                Patience { is_repeatable: true, limit: wait + wait / 16 + CONSUL_TIMEOUT, room: find_room },
+            ),
+            Effect::Write => {
+                (Some(&self.connections.writes), Patience { is_repeatable: false, ..Patience::default() })
             }
-            self.hub.wait_applied(store.index() + 1).await;
+            Effect::Renewal => (None, Patience::default()),
+        };
+        let _turn = timeout(TURN_TIMEOUT, OptionFuture::from(turns.map(Semaphore::acquire))).await.map_err(
+            |_elapsed| RequestError::RateLimited(shed("too many requests wait for Consul", 1).into()),
+        )?;
+        self.ask_any((&call.method, &target(call, wait)), token, body, patience).await.map_err(|error| {
+            match error {
+                RelayError { shed: Some(shed), .. } => shed,
+                _ if error.is_sent && is_write => RequestError::Unknown,
+                _ => RequestError::Refused(format!("cannot forward the request to Consul at {error}").into()),
+            }
+        })
+    }
+
+    /// A client may ask for a session as soon as it has registered its check, which the bridge has yet to mirror.
+    async fn create_session(
+        &self,
+        token: &SecretToken,
+        call: &HttpCall,
+        body: &Bytes,
+    ) -> Result<ApiResponse, RequestError> {
+        let (give_up, mut pause) = (Instant::now() + MIRROR_TIMEOUT, SESSION_RETRY);
+        loop {
+            let answer = self.ask_in_turn(token, call, body, Duration::ZERO).await?;
+            if !lacks_health(&answer) || Instant::now() >= give_up {
+                return Ok(answer);
+            }
+            sleep(pause.advance()).await;
+        }
+    }
+
+    /// Finds a connection for a blocking query, if Consul has one to spare.
+    async fn slot(&self) -> Option<Slot<'_>> {
+        if let Some(slot) = self.connections.slot() {
+            return Some(slot);
+        }
+        if self.connections.needs_limit(Instant::now())
+            && let Ok(own) = self.get::<Agent>("/v1/agent/self").await
+        {
+            let nodes = Query::Nodes { tenancy: Tenancy::default(), peer: PeerName::default() };
+            if let QueryResult::Nodes(nodes) = catalog::run_query(&self.hub.load(), &nodes, &[]).0 {
+                self.connections.set_limit(own.debug_config.connections_max, nodes.len());
+            }
+        }
+        self.connections.slot()
+    }
+
+    /// Runs a blocking query. While it has no connection, it polls.
+    async fn watch(
+        &self,
+        token: &SecretToken,
+        call: &HttpCall,
+        wait: Duration,
+    ) -> Result<ApiResponse, RequestError> {
+        let known = call.query.split('&').find_map(|pair| pair.strip_prefix("index=")?.parse::<u64>().ok());
+        let (end, mut has_polled) = (Instant::now() + wait, false);
+        loop {
+            let (slot, began) = (self.slot().await, Instant::now());
+            if slot.is_some() {
+                return self
+                    .ask_in_turn(token, call, &call.body, end.saturating_duration_since(began).max(POLL_WAIT))
+                    .await;
+            }
+            // The first time, another request may be reading the limit.
+            if std::mem::replace(&mut has_polled, true) {
+                self.connections.warn_of_polling();
+            }
+            let answer = self.ask_in_turn(token, call, &call.body, POLL_WAIT).await?;
+            if !matches!(answer.status, 200 | 404) || Some(answer.index) != known || Instant::now() >= end {
+                return Ok(answer);
+            }
+            drop(answer);
+            // A costly read, or a long queue, slows the polling down.
+            sleep_until(end.min(Instant::now() + POLL_INTERVAL.max(4 * began.elapsed()))).await;
         }
     }
 }
@@ -88,31 +206,42 @@ impl ConsulServers for Consul {
                 return Err(RequestError::Refused("this request is not forwarded to Consul".into()));
             }
             // Without a token, Consul's agent would use its default token.
-            let anonymous = SecretToken::new(ANONYMOUS_SECRET);
-            let token = if token.is_empty() && call.path != "/v1/acl/login" { &anonymous } else { token };
-            let mut query = Vec::from_iter((!call.query.is_empty()).then(|| call.query.to_string()));
-            query.extend((!wait.is_zero()).then(|| format!("wait={}ms", wait.as_millis().max(1))));
-            let target =
-                format!("{}{}{}", call.path, if query.is_empty() { "" } else { "?" }, query.join("&"));
-            let (is_write, index_before) = (call.effect == Effect::Write, self.hub.load().copied_index());
-            let patience = (!is_write, wait + wait / 16 + REQUEST_TIMEOUT);
-            let answer = match self
-                .ask_any((&call.method, &target), token, &self.body_for_consul(call), patience)
-                .await
-            {
-                Ok(answer) => answer,
-                Err(error) if error.is_sent && is_write => return Err(RequestError::Unknown),
-                Err(error) => {
-                    return Err(RequestError::Refused(
-                        format!("cannot forward the request to Consul at {error}").into(),
-                    ));
-                }
-            };
-            // What is also read in Consul needs no copy.
-            if answer.status == 200 && !api::bridge::is_forwarded("GET", &call.path) {
-                let _late = timeout(COPY_TIMEOUT, self.await_copy(&answer.body, index_before)).await;
+            let (anonymous, is_anonymous) = (SecretToken::new(ANONYMOUS_SECRET), token.is_empty());
+            let token = if is_anonymous && call.path != "/v1/acl/login" { &anonymous } else { token };
+            let mut answer = match self.session_of_mirror(call) {
+                Some(body) => self.create_session(token, call, &body).await,
+                None if wait.is_zero() => self.ask_in_turn(token, call, &call.body, wait).await,
+                None => self.watch(token, call, wait).await,
+            }?;
+            if is_anonymous {
+                // It would tell a stranger which keys exist.
+                answer.headers.remove(FILTERED);
             }
             Ok(reply(call, answer))
+        })
+    }
+
+    fn copied<'a>(
+        &'a self,
+        token: &'a SecretToken,
+        call: &'a HttpCall,
+        reply: &'a HttpReply,
+        before: &'a Store,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(object) = written::object(token, call, &reply.body, before) else { return };
+            let changed = async {
+                loop {
+                    let store = Store::clone(&self.hub.load());
+                    if store.copied_index(&object) != before.copied_index(&object) {
+                        return;
+                    }
+                    self.hub.wait_applied(store.index() + 1).await;
+                }
+            };
+            // Clients repeat registrations that change nothing.
+            let limit = if matches!(object, Copied::Node(_)) { REGISTRATION_TIMEOUT } else { Duration::MAX };
+            let _unchanged = timeout(limit, changed).await;
         })
     }
 }

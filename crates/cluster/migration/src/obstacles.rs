@@ -1,6 +1,9 @@
 //! Reasons not to take over from Consul.
 
-use crate::consul::{Consul, Stop, succeeded};
+use crate::{
+    consul::{Consul, Stop, none_of, succeeded},
+    rows::{Check, Config, Instance, Member, NodeServices, Session},
+};
 use api::bridge::{HEARTBEAT, PAIRING_KEY};
 use api_client::Path;
 use bytes::Bytes;
@@ -8,7 +11,6 @@ use rpc::{
     Service,
     migration::{MigrationAnswer, MigrationRequest, Phase},
 };
-use serde_json::Value;
 use std::collections::BTreeSet;
 use types::{
     Tenancy,
@@ -17,51 +19,49 @@ use types::{
     record::SERF_HEALTH,
 };
 
-const NAMES_MAX: usize = 10;
-
-pub(crate) fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-pub(crate) fn text<'a>(row: &'a Value, field: &str) -> &'a str {
-    row[field].as_str().unwrap_or_default()
-}
-
-/// Refuses with `what`, if there are any `names`.
-pub(crate) fn none_of(what: &str, names: impl IntoIterator<Item = impl ToString>) -> Result<(), Stop> {
-    let names = Vec::from_iter(BTreeSet::from_iter(names.into_iter().map(|name| name.to_string())));
-    match names.len() {
-        0 => Ok(()),
-        1..=NAMES_MAX => Err(Stop::Refused(format!("{what}: {}", names.join(", ")))),
-        all => Err(Stop::Refused(format!(
-            "{what}: {} and {} more",
-            names[..NAMES_MAX].join(", "),
-            all - NAMES_MAX
-        ))),
-    }
-}
-
-/// The Consul agents of a datacenter.
-struct Agents {
-    servers: BTreeSet<String>,
-    /// Also those that have failed.
-    all: BTreeSet<String>,
-}
-
-/// Fails while a client agent is alive in `datacenter`. It would get no more changes, also from other datacenters.
-async fn without_clients(consul: &Consul, datacenter: &str) -> Result<Agents, Stop> {
-    let scope = format!("consistent&dc={}", Path::of("", datacenter));
-    let nodes = |rows: &[Value]| BTreeSet::from_iter(rows.iter().map(|row| text(row, "Node").to_owned()));
-    let servers = nodes(items(&consul.get(&format!("/v1/catalog/service/{SERVER_SERVICE}?{scope}")).await?));
-    let checks =
-        consul.get(&format!("/v1/health/state/any?{scope}&filter=CheckID%3D%3D{SERF_HEALTH}")).await?;
-    let alive =
-        items(&checks).iter().filter(|check| check["Status"] != "critical").map(|check| text(check, "Node"));
+/// Fails if a client agent may run in `datacenter`: it would get no more changes, also from other datacenters, and its services would vanish.
+/// One that has failed may only be cut off. `members` has those that the leader has not put into the catalog yet.
+fn no_clients(
+    datacenter: &str,
+    servers: &BTreeSet<String>,
+    checks: &[Check],
+    members: &[Member],
+) -> Result<(), Stop> {
+    let clients = |has_failed: bool| {
+        let listed = checks.iter().filter(move |check| (check.status == "critical") == has_failed);
+        let states: &[u8] = if has_failed { &[Member::FAILED] } else { &[Member::ALIVE, Member::LEAVING] };
+        let gossiping =
+            members.iter().filter(move |one| one.tags.role != SERVER_SERVICE && states.contains(&one.status));
+        listed
+            .map(|check| &check.node)
+            .filter(|node| !servers.contains(*node))
+            .chain(gossiping.map(|one| &one.name))
+    };
+    none_of(&format!("Consul clients remain in {datacenter}"), clients(false))?;
     none_of(
-        &format!("Consul clients remain in {datacenter}"),
-        alive.filter(|node| !servers.contains(*node)),
-    )?;
-    Ok(Agents { servers, all: nodes(items(&checks)) })
+        &format!(
+            "Consul clients have failed in {datacenter} and may return; move them, or remove them with `consul force-leave -prune`"
+        ),
+        clients(true),
+    )
+}
+
+/// Returns the names of Consul's servers in `datacenter`, if those are its only agents.
+async fn only_servers(
+    consul: &Consul,
+    datacenter: &str,
+    members: &[Member],
+) -> Result<BTreeSet<String>, Stop> {
+    let scope = format!("consistent&dc={}", Path::of("", datacenter));
+    let servers: Vec<Instance> = consul.get(&format!("/v1/catalog/service/{SERVER_SERVICE}?{scope}")).await?;
+    let servers = BTreeSet::from_iter(servers.into_iter().map(|instance| instance.node));
+    if servers.is_empty() {
+        return Err(Stop::Failed(format!("Consul's catalog in {datacenter} lists no server")));
+    }
+    let checks: Vec<Check> =
+        consul.get(&format!("/v1/health/state/any?{scope}&filter=CheckID%3D%3D{SERF_HEALTH}")).await?;
+    no_clients(datacenter, &servers, &checks, members)?;
+    Ok(servers)
 }
 
 /// A Consul that has lost its data, or is another, lacks the key that came with the first snapshot.
@@ -76,21 +76,25 @@ async fn paired(consul: &Consul) -> Result<(), Stop> {
     }
 }
 
-/// `config` is the `Config` of a Consul server's `/v1/agent/self`.
-pub(crate) async fn none(consul: &Consul, service: &Service, own: &str, config: &Value) -> Result<(), Stop> {
-    if !text(config, "Datacenter").eq_ignore_ascii_case(own) {
+/// `config` and `members` are those of Consul's leader.
+pub(crate) async fn none(
+    consul: &Consul,
+    service: &Service,
+    own: &str,
+    config: &Config,
+    members: &[Member],
+) -> Result<(), Stop> {
+    if !config.datacenter.eq_ignore_ascii_case(own) {
         return Err(Stop::Refused(format!(
             "migration.consul_addresses names servers of {}",
-            text(config, "Datacenter")
+            config.datacenter
         )));
     }
     paired(consul).await?;
-    let agents = without_clients(consul, own).await?;
-    let is_primary = ["", text(config, "Datacenter")].contains(&text(config, "PrimaryDatacenter"));
-    let datacenters = consul.get("/v1/catalog/datacenters").await?;
-    for other in
-        items(&datacenters).iter().filter_map(Value::as_str).filter(|name| !name.eq_ignore_ascii_case(own))
-    {
+    let servers = only_servers(consul, own, members).await?;
+    let is_primary = ["", &config.datacenter].contains(&config.primary_datacenter.as_str());
+    let datacenters: Vec<String> = consul.get("/v1/catalog/datacenters").await?;
+    for other in datacenters.iter().filter(|name| !name.eq_ignore_ascii_case(own)) {
         match service.migrate(Some(other), &consul.token, MigrationRequest::Phase).await {
             Ok(MigrationAnswer::Phase(Phase::Finished)) => {}
             Ok(_) if is_primary => {
@@ -98,27 +102,62 @@ pub(crate) async fn none(consul: &Consul, service: &Service, own: &str, config: 
                     "finish {other} first, because it replicates from Consul's {own}"
                 )));
             }
-            Ok(_) => drop(without_clients(consul, other).await?),
+            Ok(_) => drop(only_servers(consul, other, &[]).await?),
             Err(error) => {
                 return Err(Stop::Failed(format!("cannot ask Praetor's servers in {other}: {error}")));
             }
         }
     }
     let mut services = Vec::new();
-    for node in &agents.servers {
-        let listing =
+    for node in &servers {
+        let listing: NodeServices =
             consul.get(&format!("{}?consistent", Path::of("/v1/catalog/node-services/", node))).await?;
         // A mesh gateway there may carry Consul's own federation.
-        let others = items(&listing["Services"])
-            .iter()
-            .filter(|row| row["Service"] != SERVER_SERVICE && row["Kind"] != "mesh-gateway");
-        services.extend(others.map(|row| format!("{} on {node}", text(row, "ID"))));
+        let others =
+            listing.services.iter().filter(|row| row.name != SERVER_SERVICE && row.kind != "mesh-gateway");
+        services.extend(others.map(|row| format!("{} on {node}", row.id)));
     }
     none_of("services remain on Consul's servers", services)?;
-    let sessions = consul.get("/v1/session/list?consistent").await?;
-    let holders = items(&sessions)
-        .iter()
-        .filter(|session| session["Name"] != HEARTBEAT)
-        .map(|session| text(session, "Node"));
-    none_of("sessions remain on Consul's agents", holders.filter(|node| agents.all.contains(*node)))
+    let sessions: Vec<Session> = consul.get("/v1/session/list?consistent").await?;
+    let holders = sessions.iter().filter(|session| session.name != HEARTBEAT).map(|session| &session.node);
+    none_of("sessions remain on Consul's agents", holders.filter(|node| servers.contains(*node)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rows::Tags;
+
+    #[test]
+    fn only_a_client_that_has_left_is_gone() {
+        const LEFT: u8 = 3;
+        let servers = BTreeSet::from(["server".to_owned()]);
+        for check in [None, Some("passing"), Some("critical")] {
+            for status in [None, Some(Member::ALIVE), Some(Member::LEAVING), Some(LEFT), Some(Member::FAILED)]
+            {
+                let verdict = |name: &str, role: &str| {
+                    let check = check.map(|status| Check { node: name.into(), status: status.into() });
+                    let member = status.map(|status| Member {
+                        name: name.into(),
+                        status,
+                        tags: Tags { role: role.into() },
+                    });
+                    no_clients("dc1", &servers, check.as_slice(), member.as_slice())
+                        .map_err(|stop| stop.to_string())
+                };
+                assert_eq!(verdict("server", "consul"), Ok(()));
+                match verdict("web", "node") {
+                    Ok(()) => assert!(
+                        check.is_none() && matches!(status, None | Some(LEFT)),
+                        "{check:?} {status:?}"
+                    ),
+                    Err(why) => assert!(
+                        why.ends_with(": web")
+                            && (check.is_some() || status.is_some_and(|status| status != LEFT)),
+                        "{why}"
+                    ),
+                }
+            }
+        }
+    }
 }

@@ -7,7 +7,7 @@ use crate::{
     ServiceConfig,
     envelope::Body,
     message::{DeskRequest, KeyringOp},
-    migration::{Effect, MigrationRequest},
+    migration::{CONSUL_TIMEOUT, COPY_TIMEOUT, Effect, HELD_WRITE_TIMEOUT, MigrationRequest},
 };
 use acl::{Level, Resource};
 use std::time::Duration;
@@ -93,6 +93,8 @@ pub(crate) enum Wait {
     Hold,
     /// Until the write is committed.
     Commit,
+    /// Until Consul has answered, or this cluster has taken over from it.
+    Consul,
     /// A blocking query with this maximum wait; `None` means the server's default.
     Change(Option<Duration>),
 }
@@ -146,6 +148,7 @@ impl Facts {
             Wait::Hold => config.hold + config.hold / 8,
             // A write may be forwarded to the primary datacenter without naming it.
             Wait::Commit => outlasting.max(WRITE_TIMEOUT),
+            Wait::Consul => outlasting,
             // Allow for jitter, of which the server adds up to a sixteenth of the wait.
             Wait::Change(longest) => {
                 let wait = config.wait(longest);
@@ -161,6 +164,7 @@ impl Facts {
                 let wait = config.wait(longest);
                 wait + wait / 12 + config.hold
             }
+            Wait::Consul => HELD_WRITE_TIMEOUT + CONSUL_TIMEOUT + config.hold + COPY_TIMEOUT,
             Wait::Hold | Wait::Commit if self.repeatable => config.hold * 3 / 4,
             Wait::Hold | Wait::Commit => config.hold * 2,
         }
@@ -251,7 +255,7 @@ impl Body {
             },
             // Consul checks the token.
             Self::Migration(MigrationRequest::Forward(call)) => {
-                let facts = Facts { wait: Wait::Commit, ..of(Sender::Agent, Any, Needs::Open) };
+                let facts = Facts { wait: Wait::Consul, ..of(Sender::Agent, Any, Needs::Open) };
                 match call.effect {
                     Effect::Write => counted(Load::Write, once(facts)),
                     Effect::Renewal => counted(Load::Write, facts),

@@ -5,6 +5,13 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use types::Str;
 
+/// How long a write that a frozen Consul has refused waits for the take-over.
+pub(crate) const HELD_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long Consul may take to answer. It outlasts the 7 s for which Consul holds a request during an election.
+pub const CONSUL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the response to a write waits for the bridge's copy of it.
+pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// What an agent asks the servers during a migration.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum MigrationRequest {
@@ -28,6 +35,8 @@ pub enum MigrationAnswer {
     Forwarded(HttpReply),
     /// This cluster owns the data, and Consul has not applied the request.
     NotForwarded,
+    /// The phase is [`Phase::Finishing`], and the leader's last attempt has failed for this reason.
+    Retrying(Str),
 }
 
 /// Who answers for the data that Consul owns during a migration.

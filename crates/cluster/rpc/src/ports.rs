@@ -125,6 +125,15 @@ pub trait ConsulServers: Send + Sync + 'static {
         call: &'a HttpCall,
         wait: Duration,
     ) -> BoxFuture<'a, Result<HttpReply, RequestError>>;
+
+    /// Completes once this server has the bridge's copy of what a write has changed. `before` is its state before that write.
+    fn copied<'a>(
+        &'a self,
+        token: &'a SecretToken,
+        call: &'a HttpCall,
+        reply: &'a HttpReply,
+        before: &'a catalog::Store,
+    ) -> BoxFuture<'a, ()>;
 }
 
 /// A server's settings for a migration.

@@ -120,6 +120,8 @@ pub struct Service {
     migration: ArcSwap<ports::Migration>,
     /// Notified when this server has started `migrate finish`.
     finish_began: watch::Sender<()>,
+    /// Why this server's last attempt to finish has failed, while it goes on.
+    finish_delay: parking_lot::Mutex<Option<types::Str>>,
     /// Notified repeatedly while this server is cut off from its leader.
     doubts: watch::Sender<()>,
     leader_link: LeaderLink,
@@ -166,6 +168,7 @@ impl Service {
             replication: ArcSwap::default(),
             migration: ArcSwap::default(),
             finish_began: watch::Sender::default(),
+            finish_delay: parking_lot::Mutex::default(),
             doubts: watch::Sender::default(),
             leader_link: LeaderLink::default(),
             leader_route: LeaderRoute::default(),

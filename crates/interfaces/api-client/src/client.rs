@@ -15,13 +15,17 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use runtime::Tasks;
-use std::{fmt::Display, sync::Mutex, time::Duration};
-use types::SecretToken;
+use std::{error::Error, fmt::Display, sync::Mutex, time::Duration};
+use types::{RequestError, SecretToken};
 
 const IDLE_MAX: usize = 64;
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 type Sender = SendRequest<Full<Bytes>>;
+type BodyError = Box<dyn Error + Send + Sync>;
+
+/// Decides whether a response that has `buffered` bytes may grow by `more`.
+pub type Room = fn(buffered: usize, more: usize) -> Result<(), RequestError>;
 
 /// An API client with a connection pool. Must be used within a runtime.
 pub struct Client {
@@ -148,11 +152,15 @@ impl Client {
         token: &SecretToken,
         body: Bytes,
         connect_limit: Duration,
+        room: Room,
     ) -> Result<ApiResponse, RelayError> {
         let settings = &self.dialer.settings;
         // The target is left out, because it can hold a session's ID.
-        let failed =
-            |is_sent, why: &dyn Display| RelayError { is_sent, reason: format!("{}: {why}", self.shown()) };
+        let failed = |is_sent, why: &dyn Display| RelayError {
+            is_sent,
+            reason: format!("{}: {why}", self.shown()),
+            shed: None,
+        };
         let ask = Ask::agent(settings, format!("{}{target}", settings.address.prefix));
         let mut request = Request::builder()
             .method(method)
@@ -174,7 +182,10 @@ impl Client {
             };
             match sender.try_send_request(request).await {
                 Ok(response) => {
-                    return self.buffer(sender, &ask.place, response).await.map_err(|e| failed(true, &e));
+                    return self
+                        .buffer(sender, &ask.place, response, room)
+                        .await
+                        .map_err(|e| RelayError { shed: e.downcast_ref().cloned(), ..failed(true, &e) });
                 }
                 Err(mut error) => match error.take_message() {
                     Some(unsent) if !is_fresh => request = unsent,
@@ -335,8 +346,8 @@ impl Client {
     ) -> Result<(Option<Ask>, ApiResponse), ClientError> {
         let response = self.send(&mut sender, method, ask, body).await?;
         let next = sent_on(&self.dialer.settings, method, ask, &response);
-        let answer = self.buffer(sender, &ask.place, response).await;
-        let answer = answer.map_err(|e| network(&self.dialer.settings, method, ask, e, None))?;
+        let answer = self.buffer(sender, &ask.place, response, |_, _| Ok(())).await;
+        let answer = answer.map_err(|e| network(&self.dialer.settings, method, ask, e.to_string(), None))?;
         Ok((next?, answer))
     }
 
@@ -346,13 +357,14 @@ impl Client {
         sender: Sender,
         place: &Place,
         response: Response<Incoming>,
-    ) -> Result<ApiResponse, String> {
+        room: Room,
+    ) -> Result<ApiResponse, BodyError> {
         let status = response.status().as_u16();
         let index = response.headers().get("x-consul-index").and_then(|v| v.to_str().ok()?.parse().ok());
         let hash = response.headers().get("x-consul-contenthash").and_then(|v| v.to_str().ok());
         let hash = hash.map(str::to_owned);
         let (head, body) = response.into_parts();
-        let body = read_body(body).await?;
+        let body = read_body(body, room).await?;
         if let Ok(mut idle) = self.idle.lock()
             && idle.len() < IDLE_MAX
         {
@@ -363,13 +375,14 @@ impl Client {
 }
 
 /// Reads a body into one buffer. Collecting its frames first would need twice the memory, in pieces that fragment the heap.
-async fn read_body(body: Incoming) -> Result<Bytes, String> {
+async fn read_body(body: Incoming, room: Room) -> Result<Bytes, BodyError> {
     let mut body = Limited::new(body, RESPONSE_BYTES_MAX);
-    let mut send_buffered = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0));
+    let mut buffer = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0));
     while let Some(frame) = body.frame().await {
-        if let Some(data) = frame.map_err(|e| e.to_string())?.data_ref() {
-            send_buffered.extend_from_slice(data);
+        if let Some(data) = frame?.data_ref() {
+            room(buffer.len(), data.len())?;
+            buffer.extend_from_slice(data);
         }
     }
-    Ok(send_buffered.into())
+    Ok(buffer.into())
 }

@@ -126,6 +126,8 @@ pub struct RelayError {
     pub is_sent: bool,
     /// The server's address, and what went wrong.
     pub reason: String,
+    /// The caller's own refusal of the response, for lack of room.
+    pub shed: Option<types::RequestError>,
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ mod tls;
 mod token;
 
 pub use address::AddressError;
-pub use client::{ApiResponse, Client};
+pub use client::{ApiResponse, Client, Room};
 pub use error::{ClientError, RelayError, StreamError};
 pub use path::Path;
 pub use rejection::Rejection;

@@ -7,7 +7,7 @@ pub const PAIRING_KEY: &str = "praetor-migrate/bridge/id";
 /// The query parameter that keeps a request from being forwarded to Consul.
 pub const NO_FORWARD: &str = "no-forward";
 
-/// Whether Consul answers this request during a migration.
+/// Whether Consul answers this request during a migration. For a write to the catalog, that also depends on the node.
 pub fn is_forwarded(method: &str, path: &str) -> bool {
     let Some(path) = path.strip_prefix("/v1/") else { return false };
     if path.starts_with("kv/") || path.starts_with("session/") || path == "txn" {
@@ -23,6 +23,8 @@ pub fn is_forwarded(method: &str, path: &str) -> bool {
         "acl/binding-rule",
         "acl/login",
         "acl/logout",
+        "catalog/register",
+        "catalog/deregister",
         "config",
         "connect/intentions",
         "query",

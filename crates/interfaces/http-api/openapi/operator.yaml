@@ -428,7 +428,7 @@ objects:
     about: The state of a migration from Consul.
     fields:
       Phase!: string | One of none, refusing, forwarding, finishing, failed and finished.
-      Error!: string | Why it has failed.
+      Error!: string | Why it has failed, or while it is finishing, why the last attempt did.
   FormatReport:
     about: The storage formats of a datacenter.
     fields:

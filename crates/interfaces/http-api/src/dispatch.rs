@@ -91,7 +91,7 @@ pub(crate) fn answer<'a>(
     let begun = Instant::now();
     let mut body = RequestBody::Unread(body);
     dispatcher.shared.governor.serve(admission::unrouted(peer), async move {
-        let (mut owner, mut attempts) = (None, 0);
+        let mut again = None;
         let routed = loop {
             let routed = 'routed: {
                 let (mut query, mut accounting) = match Box::pin(route(
@@ -99,13 +99,14 @@ pub(crate) fn answer<'a>(
                     &config,
                     &parts,
                     &mut body,
-                    (peer, owner.take()),
+                    (peer, again.take()),
                     begun,
                     stop,
                 ))
                 .await
                 {
-                    Step::Done(routed) => break 'routed routed,
+                    Step::Done(routed) => break 'routed Ok(routed),
+                    Step::Again(again) => break 'routed Err(again),
                     Step::Query(query, accounting) => (query, accounting),
                 };
                 let concluded = {
@@ -124,24 +125,26 @@ pub(crate) fn answer<'a>(
                         reply = Box::pin(shared.packer.pack(reply, &mut accounting.wants)).await;
                     }
                     if !accounting.needs_context(&reply) {
-                        break 'routed accounting.measure(&dispatcher.shared, &parts.method, reply, begun);
+                        break 'routed Ok(accounting.measure(
+                            &dispatcher.shared,
+                            &parts.method,
+                            reply,
+                            begun,
+                        ));
                     }
                     Box::pin(async {
                         let params =
                             Params::parse(heads::Target::of(&parts).1.unwrap_or("")).unwrap_or_default();
                         let ctx = Ctx::new(&dispatcher.shared, &config, &parts, peer, "", params);
-                        accounting.conclude(dispatcher, &ctx, reply, begun).await
+                        accounting.conclude(dispatcher, &ctx, api_path(&config, &parts), reply, begun).await
                     })
                 };
                 concluded.await
             };
-            owner = routed
-                .error()
-                .and_then(|error| forwarding::refused_by(&parts.method, api_path(&config, &parts), error));
-            if owner.is_none() || attempts == forwarding::ATTEMPTS_MAX {
-                break routed;
+            match routed {
+                Ok(routed) => break routed,
+                Err(next) => again = Some(next),
             }
-            attempts += 1;
         };
         dispatcher.shared.request_log.record(&parts, peer, begun, routed.status(), routed.error());
         routed.count();
@@ -169,6 +172,15 @@ pub(crate) fn answer<'a>(
 enum Step {
     Done(Routed),
     Query(Box<PendingRead>, Accounting),
+    Again(Box<Again>),
+}
+
+/// A request that is routed once more. It is limited, audited and measured as one.
+struct Again {
+    /// The datacenter that has refused it, because it forwards it to Consul.
+    owner: Str,
+    refusals: u8,
+    audited: Option<Box<Audited>>,
 }
 
 /// What a handler returns.
@@ -205,6 +217,8 @@ struct Accounting {
     route: &'static Route,
     wants: Wants,
     audited: Option<Box<Audited>>,
+    /// As in [`Again`].
+    refusals: u8,
 }
 
 impl Accounting {
@@ -213,14 +227,21 @@ impl Accounting {
         self.audited.is_some() || reply.status == StatusCode::FORBIDDEN || reply.error().is_some()
     }
 
-    /// Explains a denial, and completes the audit record and the metrics.
+    /// Explains a denial, and completes the audit record and the metrics, unless the request is to be forwarded.
     async fn conclude(
-        &self,
+        self,
         dispatcher: &Dispatcher,
         ctx: &Ctx<'_>,
+        path: &str,
         mut reply: Reply,
         begun: Instant,
-    ) -> Routed {
+    ) -> Result<Routed, Box<Again>> {
+        if self.refusals < forwarding::ATTEMPTS_MAX
+            && let Some(owner) =
+                reply.error().and_then(|error| forwarding::refused_by(ctx.method, path, error))
+        {
+            return Err(Box::new(Again { owner, refusals: self.refusals + 1, audited: self.audited }));
+        }
         // A shortened message no longer names the resource that an explanation would be about.
         let shortened = reply.shorten_error();
         if reply.status == StatusCode::FORBIDDEN && ctx.config.acl_enabled && !shortened {
@@ -229,7 +250,7 @@ impl Accounting {
         if let Some(audited) = &self.audited {
             audited.end(ctx, &reply);
         }
-        self.measure(ctx.server, ctx.method, reply, begun)
+        Ok(self.measure(ctx.server, ctx.method, reply, begun))
     }
 
     fn measure(&self, server: &Shared, method: &Method, reply: Reply, begun: Instant) -> Routed {
@@ -299,13 +320,13 @@ fn api_path<'a>(config: &HttpConfig, parts: &'a Parts) -> &'a str {
     fallback::api_below(config, path).unwrap_or(path)
 }
 
-/// Finds the endpoint and runs it. `owner` is the datacenter that has refused the request because it forwards it to Consul.
+/// Finds the endpoint and runs it.
 async fn route(
     dispatcher: &Dispatcher,
     config: &HttpConfig,
     parts: &Parts,
     body: &mut RequestBody,
-    (peer, owner): (Option<IpAddr>, Option<Str>),
+    (peer, again): (Option<IpAddr>, Option<Box<Again>>),
     begun: Instant,
     stop: &Shutdown,
 ) -> Step {
@@ -347,7 +368,9 @@ async fn route(
     let tail = unescape(tail);
     let (route, tail) = place.answering(&tail);
     let wants = Wants { pretty: config.dev_mode, gzip: accepts_gzip(&parts.headers) };
-    let mut accounting = Accounting { route: place.route, wants, audited: None };
+    let (owner, refusals, audited) =
+        again.map_or((None, 0, None), |again| (Some(again.owner), again.refusals, again.audited));
+    let mut accounting = Accounting { route: place.route, wants, audited, refusals };
     let Ok(params) = Params::parse(query.unwrap_or("")) else {
         let reply = Reply::new(StatusCode::INTERNAL_SERVER_ERROR, Content::Text, "");
         return Step::Done(accounting.measure(&dispatcher.shared, &parts.method, reply, begun));
@@ -355,7 +378,7 @@ async fn route(
     accounting.wants.pretty |= params.has("pretty");
     let mut ctx = Ctx::new(&dispatcher.shared, config, parts, peer, tail, params);
     admission::describe(&ctx, route);
-    if dispatcher.shared.agent.audits() {
+    if refusals == 0 && dispatcher.shared.agent.audits() {
         accounting.audited = Some(Box::new(Box::pin(Audited::begin(&ctx, &decoded)).await));
     }
     let mut reply = match respond(
@@ -377,7 +400,9 @@ async fn route(
     if !accounting.needs_context(&reply) {
         return Step::Done(accounting.measure(&dispatcher.shared, &parts.method, reply, begun));
     }
-    Step::Done(Box::pin(accounting.conclude(dispatcher, &ctx, reply, begun)).await)
+    Box::pin(accounting.conclude(dispatcher, &ctx, path, reply, begun))
+        .await
+        .map_or_else(Step::Again, Step::Done)
 }
 
 /// Block list, OPTIONS, method, write address, handler.
@@ -408,16 +433,15 @@ async fn respond(
     if !may_write(ctx) {
         return HttpError::new(StatusCode::FORBIDDEN, "Access is restricted").into();
     }
-    if route.rules.load != Load::Agent
+    let is_counted = route.rules.load != Load::Agent && owner.is_none();
+    if is_counted
         && let Err(e) = admission::count(ctx, route, begun)
         && let Some(reply) = Box::pin(admission::refuse(ctx, (route, handler), body, e)).await
     {
         admission::name_refused(ctx, route);
         return reply.into();
     }
-    if route.rules.load != Load::Agent
-        && let Err(e) = ctx.agent().admit(*ctx.method != Method::GET, begun)
-    {
+    if is_counted && let Err(e) = ctx.agent().admit(*ctx.method != Method::GET, begun) {
         admission::name_refused(ctx, route);
         return HttpError::from(e).into();
     }

@@ -36,7 +36,12 @@ pub(crate) fn refused_by(method: &Method, path: &str, error: &[u8]) -> Option<St
 
 /// Whether to try to forward a request. `owner` has refused it; without one, this agent goes by the last answer of its own servers.
 pub(crate) fn is_wanted(ctx: &Ctx<'_>, path: &str, owner: Option<&Str>) -> bool {
-    (owner.is_some() || ctx.server.is_forwarding.load(Ordering::Relaxed) && ctx.datacenter().is_none())
+    let is_expected = || {
+        ctx.server.is_forwarding.load(Ordering::Relaxed)
+            && ctx.datacenter().is_none()
+            && !path.starts_with("/v1/catalog/")
+    };
+    (owner.is_some() || is_expected())
         && is_forwarded(ctx.method.as_str(), path)
         && ctx.tenancy().is_default()
         && !NOT_FORWARDED_WITH.iter().any(|name| ctx.params.has(name))
@@ -62,7 +67,7 @@ fn session(ctx: &Ctx<'_>, body: &[u8]) -> Option<Bytes> {
 }
 
 /// Returns `None` for a request that is invalid, or that Consul cannot answer. Its handler then says why.
-fn call(ctx: &Ctx<'_>, path: &str, mut body: Bytes) -> Option<HttpCall> {
+fn call(ctx: &Ctx<'_>, path: &str, mut body: Bytes, is_refused: bool) -> Option<HttpCall> {
     let (index, wait) = options::blocking(ctx).ok()?;
     let read =
         |blocks: bool| Effect::Read { is_stale: ctx.params.has("stale"), blocks: blocks.then_some(wait) };
@@ -70,8 +75,11 @@ fn call(ctx: &Ctx<'_>, path: &str, mut body: Bytes) -> Option<HttpCall> {
         _ if *ctx.method == Method::GET => read(index > 0),
         "/v1/txn" => {
             let ops = api::request::txn(&body, &ctx.tenancy()).ok()?;
-            // The catalog of a moved host is this cluster's.
-            if !ops.iter().all(|op| matches!(op, TxnOp::Kv { .. }) && op.owner().is_default()) {
+            // Only a server knows whose nodes it names, and its refusal says nothing about them if there are keys too.
+            let keys = ops.iter().filter(|op| matches!(op, TxnOp::Kv { .. })).count();
+            if !(keys == ops.len() || keys == 0 && is_refused)
+                || ops.iter().any(|op| !op.owner().is_default())
+            {
                 return None;
             }
             for op in &ops {
@@ -125,7 +133,7 @@ pub(crate) async fn forward(
     owner: Option<Str>,
     stop: &Shutdown,
 ) -> Option<Reply> {
-    let call = call(ctx, path, body)?;
+    let call = call(ctx, path, body, owner.is_some())?;
     let _in_progress = ctx.server.in_progress.subscribe();
     let is_read = matches!(call.effect, Effect::Read { .. });
     let remote = owner.filter(|name| !name.eq_ignore_ascii_case(&ctx.config.datacenter));
@@ -140,7 +148,7 @@ pub(crate) async fn forward(
     }
     match answer {
         Ok(MigrationAnswer::Forwarded(answer)) => Some(reply(answer)),
-        Ok(MigrationAnswer::NotForwarded | MigrationAnswer::Phase(_)) => None,
+        Ok(MigrationAnswer::NotForwarded | MigrationAnswer::Phase(_) | MigrationAnswer::Retrying(_)) => None,
         Err(error) => Some(error.into()),
     }
 }

@@ -54,7 +54,7 @@ impl Forwarded {
         let attempt_started = Instant::now();
         let wait_ends = match facts.wait {
             Wait::Change(longest) => Some(attempt_started + service.config.wait(longest)),
-            Wait::Hold | Wait::Commit => None,
+            Wait::Hold | Wait::Commit | Wait::Consul => None,
         };
         let request = service.wire(envelope);
         Self {

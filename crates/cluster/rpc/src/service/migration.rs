@@ -4,11 +4,16 @@
 //! A server refuses commands and queries for that data. If it knows Consul's servers, the agent then sends it the client's HTTP request to
 //! forward. That ends with the log entry that takes the data over, before which Consul is frozen.
 
+mod nodes;
+
 use super::{ServerSide, Service, routing::unexpected};
 use crate::{
     envelope::{Body, Envelope},
     message::Response,
-    migration::{Effect, HttpCall, MigrationAnswer, MigrationRequest, Phase, is_rate_limited},
+    migration::{
+        COPY_TIMEOUT, Effect, HELD_WRITE_TIMEOUT, HttpCall, HttpReply, MigrationAnswer, MigrationRequest,
+        Phase, is_rate_limited,
+    },
     ports::{Migration, Writer as _},
 };
 use catalog::Store;
@@ -19,7 +24,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use types::{
-    Outcome, RequestError, SecretToken,
+    Outcome, RequestError, SecretToken, Str,
     acl::{AclCommand, TokenPurpose},
     command::Command,
     error::text::owned_by_consul,
@@ -31,10 +36,10 @@ use types::{
 /// `migrate bridge` recognises the refusal by its beginning.
 const REFUSAL: &str = "Consul owns this data during the migration: send the write to a Consul agent. \
                        The servers refuse it while acl.tokens.migration_bridge is set without migration.consul_addresses";
+const RESTORE_REFUSAL: &str = "migrate finish has begun, and a restore could hand the data back to a frozen Consul. \
+                               Once it has ended, remove acl.tokens.migration_bridge and migration from the servers, and reload them";
 const BRIDGE_REFUSAL: &str = "the bridge may not write once migrate finish has begun";
-/// How long a write that a frozen Consul has refused waits for the take-over.
-const HELD_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often such a write is sent again, in case that the refusal had another cause.
+/// How often a write that a frozen Consul has refused is sent again, in case that the refusal had another cause.
 const HELD_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Migration {
@@ -44,7 +49,7 @@ impl Migration {
             _ if self.bridge.is_empty() => Phase::None,
             _ if self.consul.is_none() => Phase::Refusing,
             None => Phase::Forwarding,
-            Some(Finish::Running { .. }) => Phase::Finishing,
+            Some(Finish::Running { .. } | Finish::Sealed { .. }) => Phase::Finishing,
             Some(Finish::Failed(why)) => Phase::Failed(why.clone()),
         }
     }
@@ -122,6 +127,11 @@ impl Service {
         self.finish_began.subscribe()
     }
 
+    /// Tells those who ask for the phase why the take-over is not done yet.
+    pub fn set_finish_delay(&self, why: Option<Str>) {
+        *self.finish_delay.lock() = why;
+    }
+
     /// Asks the servers of `datacenter` (`None` for the local one).
     ///
     /// # Errors
@@ -156,15 +166,25 @@ impl Service {
         if migration.bridge.is_empty() {
             return Ok(());
         }
-        let store = server.hub.load();
+        let (store, forwards) = (server.hub.load(), migration.consul.is_some());
         match migration.phase(&store) {
             // The bridge would delete what Consul lacks.
             Phase::Finishing | Phase::Finished if *token == migration.bridge => {
                 Err(RequestError::Refused(BRIDGE_REFUSAL.into()))
             }
+            Phase::Finishing | Phase::Finished
+                if matches!(command, Command::RestoreChunk { .. } | Command::RestoreCommit { .. })
+                    && !self.is_server(&store, token) =>
+            {
+                Err(RequestError::Refused(RESTORE_REFUSAL.into()))
+            }
             Phase::None | Phase::Finished => Ok(()),
             _ if *token == migration.bridge || self.is_server(&store, token) => Ok(()),
-            _ if !is_owned_by_consul(command, migration.consul.is_some()) => Ok(()),
+            _ if !is_owned_by_consul(command, forwards)
+                && !nodes::are_consuls(&store, command, forwards)? =>
+            {
+                Ok(())
+            }
             Phase::Refusing => Err(RequestError::Refused(REFUSAL.into())),
             Phase::Forwarding | Phase::Finishing | Phase::Failed(_) => Err(self.forwarded()),
         }
@@ -211,11 +231,14 @@ impl Service {
         // Also for a mere question, in case that the request which began it was cancelled.
         if phase() == Phase::Finishing {
             self.finish_began.send_replace(());
+            if let Some(why) = self.finish_delay.lock().clone() {
+                return Ok(MigrationAnswer::Retrying(why));
+            }
         }
         Ok(MigrationAnswer::Phase(phase()))
     }
 
-    /// Consul's answer counts only if this cluster has not taken over by the time that it arrives.
+    /// Consul's answer counts only if this cluster has not taken over by the time that it arrives, and a write only if the take-over will have it.
     async fn forward_to_consul(
         &self,
         server: &ServerSide,
@@ -234,24 +257,41 @@ impl Service {
         };
         let (is_write, give_up) = (call.effect == Effect::Write, Instant::now() + HELD_WRITE_TIMEOUT);
         loop {
+            let before = is_write.then(|| Store::clone(&server.hub.load()));
             let sent = tokio::select! {
                 biased;
                 sent = consul.send(token, call, wait) => sent,
                 () = finished(server), if !is_write => return Ok(MigrationAnswer::NotForwarded),
             };
             let is_limited = sent.as_ref().is_ok_and(|reply| is_rate_limited(reply.status, &reply.body));
-            let may_be_applied =
-                is_write && sent.as_ref().map_or_else(|e| e.outcome() == Outcome::Unknown, |_| !is_limited);
+            let may_be_applied = is_write
+                && match &sent {
+                    Ok(reply) => !is_limited && !(400..500).contains(&reply.status),
+                    Err(error) => error.outcome() == Outcome::Unknown,
+                };
             let current = if is_stale {
                 Ok(())
             } else {
                 self.catch_up(server, Instant::now() + self.config.hold).await
             };
-            let phase = migration.phase(&server.hub.load());
-            match phase {
-                _ if may_be_applied && (current.is_err() || phase == Phase::Finished) => {
-                    return Err(RequestError::Unknown);
+            let (phase, is_sealed) = {
+                let store = server.hub.load();
+                (migration.phase(&store), matches!(store.finish(), Some(Finish::Sealed { .. })))
+            };
+            if may_be_applied && (current.is_err() || phase == Phase::Finished) {
+                return Err(RequestError::Unknown);
+            }
+            if let (Some(before), Ok(reply @ HttpReply { status: 200, .. })) = (before, &sent) {
+                if is_sealed {
+                    // It had passed Consul's limit before the freeze, and the snapshot may lack it.
+                    let unseal = Command::Migration(MigrationCommand::Unseal);
+                    self.submit(None, self.access.own_token(), unseal)
+                        .await
+                        .map_err(|_late| RequestError::Unknown)?;
                 }
+                let _late = timeout(COPY_TIMEOUT, consul.copied(token, call, reply, &before)).await;
+            }
+            match phase {
                 Phase::Finished => return Ok(MigrationAnswer::NotForwarded),
                 Phase::Finishing if is_limited && Instant::now() < give_up => {}
                 Phase::None | Phase::Refusing | Phase::Forwarding | Phase::Finishing | Phase::Failed(_) => {

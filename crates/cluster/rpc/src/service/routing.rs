@@ -171,7 +171,7 @@ impl Service {
     async fn call_leader(&self, server: &ServerSide, envelope: Envelope, deadline: Instant) -> Answer {
         let attempt_deadline = match envelope.body.facts().wait {
             Wait::Commit => deadline.max(Instant::now() + WRITE_TIMEOUT),
-            Wait::Hold | Wait::Change(_) => deadline,
+            Wait::Hold | Wait::Consul | Wait::Change(_) => deadline,
         };
         loop {
             let leadership = server.consensus.leadership();

@@ -15,17 +15,18 @@ pub(crate) fn finish<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
 }
 
 async fn ask(ctx: &Ctx<'_>, request: MigrationRequest) -> Result<Reply, HttpError> {
-    let MigrationAnswer::Phase(phase) = ctx.agent().migrate(ctx.datacenter(), ctx.token(), request).await?
-    else {
-        return Err(HttpError::internal("the server has not named a phase"));
-    };
-    let (name, error) = match &phase {
-        Phase::None => ("none", ""),
-        Phase::Refusing => ("refusing", ""),
-        Phase::Forwarding => ("forwarding", ""),
-        Phase::Finishing => ("finishing", ""),
-        Phase::Failed(why) => ("failed", why.as_str()),
-        Phase::Finished => ("finished", ""),
+    let answer = ctx.agent().migrate(ctx.datacenter(), ctx.token(), request).await?;
+    let (name, error) = match &answer {
+        MigrationAnswer::Phase(Phase::None) => ("none", ""),
+        MigrationAnswer::Phase(Phase::Refusing) => ("refusing", ""),
+        MigrationAnswer::Phase(Phase::Forwarding) => ("forwarding", ""),
+        MigrationAnswer::Phase(Phase::Finishing) => ("finishing", ""),
+        MigrationAnswer::Retrying(why) => ("finishing", why.as_str()),
+        MigrationAnswer::Phase(Phase::Failed(why)) => ("failed", why.as_str()),
+        MigrationAnswer::Phase(Phase::Finished) => ("finished", ""),
+        MigrationAnswer::Forwarded(_) | MigrationAnswer::NotForwarded => {
+            return Err(HttpError::internal("the server has not named a phase"));
+        }
     };
     Ok(Reply::json(json!({ "Phase": name, "Error": error }).to_string()))
 }

@@ -101,16 +101,16 @@ pub(super) fn allows_loss(ctx: &Ctx<'_>) -> Result<bool, HttpError> {
     }
 }
 
-/// Passes the state in `archive` to `send`, as a restore does, and describes the records that cannot be converted. It blocks.
+/// Passes the state in the `archive` that arrives to `send`, as a restore does, and describes the records that cannot be converted. It blocks.
 ///
 /// # Errors
 /// The archive is corrupt, or `send` fails.
 pub fn unpack_snapshot(
-    archive: &[u8],
+    archive: mpsc::Receiver<Bytes>,
     allow_loss: bool,
     send: &mut dyn FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<Vec<String>> {
-    let losses = unpack::unpack(archive, allow_loss, send)?;
+    let losses = unpack::unpack(BodyReader { body_chunks: archive, now: Bytes::new() }, allow_loss, send)?;
     Ok(losses.iter().filter(|loss| loss.count > 0).map(Loss::to_string).collect())
 }
 

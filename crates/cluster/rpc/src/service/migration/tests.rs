@@ -1,13 +1,12 @@
 use super::*;
 use crate::{
     Consensus as _, Reader as _,
-    migration::HttpReply,
     ports::ConsulServers,
     service::world::{World, put},
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
-use types::{Tenancy, query::QueryOptions};
+use types::{Tenancy, command::CommandResponse, query::QueryOptions};
 
 const LATENCY: Duration = Duration::from_millis(100);
 
@@ -27,11 +26,22 @@ impl ConsulServers for Consul {
             Ok(HttpReply { status: self.0, headers: Vec::new(), body: "rate limit exceeded".into() })
         })
     }
+
+    /// No bridge runs.
+    fn copied<'a>(
+        &'a self,
+        _: &'a SecretToken,
+        _: &'a HttpCall,
+        _: &'a HttpReply,
+        _: &'a Store,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::pending())
+    }
 }
 
 async fn start(status: u16) -> (World, Arc<Consul>) {
     let (world, consul) = (World::start().await, Arc::new(Consul(status, Mutex::default())));
-    for server in &world.servers["dc1"] {
+    for server in world.servers.values().flatten() {
         server
             .service
             .set_migration(Migration { bridge: SecretToken::new("bridge"), consul: Some(consul.clone()) });
@@ -53,13 +63,22 @@ async fn begin(world: &World) {
     assert_eq!(begun, Ok(MigrationAnswer::Phase(Phase::Finishing)));
 }
 
-async fn take_over(world: &World, after: Duration) {
-    sleep(after).await;
+async fn seal(world: &World) {
+    world.dc1(0).consensus.propose(Command::Migration(MigrationCommand::Seal("r".into()))).await.unwrap();
+}
+
+/// Commits an empty snapshot, and returns whether that has ended the migration.
+async fn commit(world: &World) -> bool {
     let data = catalog::snapshot::Writer::of_state(Store::new()).flatten().collect();
     let take_over = Command::Migration(MigrationCommand::TakeOver { id: "r".into(), chunks: 1 });
-    for command in [Command::RestoreChunk { id: "r".into(), at: 0, data }, take_over] {
-        world.dc1(0).consensus.propose(command).await.unwrap();
-    }
+    world.dc1(0).consensus.propose(Command::RestoreChunk { id: "r".into(), at: 0, data }).await.unwrap();
+    matches!(world.dc1(0).consensus.propose(take_over).await, Ok((_, CommandResponse::Ok)))
+}
+
+async fn take_over(world: &World, after: Duration) {
+    sleep(after).await;
+    seal(world).await;
+    assert!(commit(world).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,6 +107,8 @@ async fn no_answer_of_consul_counts_after_the_take_over() {
     let read = |blocks| Effect::Read { is_stale: false, blocks };
     for (effect, status, expected) in [
         (Effect::Write, 200, Err(RequestError::Unknown)),
+        (Effect::Write, 500, Err(RequestError::Unknown)),
+        (Effect::Write, 403, Ok(MigrationAnswer::NotForwarded)),
         (Effect::Write, 503, Ok(MigrationAnswer::NotForwarded)),
         (Effect::Renewal, 200, Ok(MigrationAnswer::NotForwarded)),
         (read(None), 200, Ok(MigrationAnswer::NotForwarded)),
@@ -115,4 +136,45 @@ async fn a_frozen_consul_holds_a_write_only_while_finishing() {
     let (answer, ()) =
         tokio::join!(ask(&client, call(Effect::Write)), take_over(&world, HELD_WRITE_TIMEOUT / 2));
     assert_eq!(answer, Ok(MigrationAnswer::NotForwarded));
+}
+
+/// Consul applies a write at the end of its latency. The snapshot is taken with the seal, so it has the write only if that comes later.
+#[tokio::test(start_paused = true)]
+async fn an_acknowledged_write_is_in_the_snapshot_that_takes_over() {
+    let moments = [LATENCY / 4, LATENCY / 2, 2 * LATENCY, 3 * LATENCY];
+    for (at, sealed) in moments.into_iter().enumerate() {
+        for committed in moments.into_iter().skip(at + 1) {
+            let (world, _) = start(200).await;
+            let client = world.client([2, 1, 0]);
+            begin(&world).await;
+            let (answer, is_taken) = tokio::join!(ask(&client, call(Effect::Write)), async {
+                sleep(sealed).await;
+                seal(&world).await;
+                sleep(committed.saturating_sub(sealed)).await;
+                commit(&world).await
+            });
+            let expected = match (sealed < LATENCY, committed < LATENCY) {
+                (true, true) => (false, true),
+                (true, false) => (true, false),
+                (false, _) => (true, true),
+            };
+            assert_eq!(
+                (answer.is_ok(), is_taken),
+                expected,
+                "sealed at {sealed:?}, committed at {committed:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_from_another_datacenter_is_held_as_long_as_a_local_one() {
+    let (world, _) = start(503).await;
+    begin(&world).await;
+    let (token, remote) = (SecretToken::new("caller"), &world.servers["dc2"][0].service);
+    let held = async |effect| remote.migrate(Some("dc1"), &token, call(effect)).await;
+    let late = HELD_WRITE_TIMEOUT.saturating_sub(HELD_WRITE_INTERVAL);
+    let (write, renewal, ()) =
+        tokio::join!(held(Effect::Write), held(Effect::Renewal), take_over(&world, late));
+    assert_eq!([write, renewal], [const { Ok(MigrationAnswer::NotForwarded) }; 2]);
 }

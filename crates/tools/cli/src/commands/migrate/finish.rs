@@ -23,6 +23,8 @@ pub(crate) static COMMAND: Command = Command {
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The reason for a delay may differ with each attempt.
+const POLLS_PER_REPORT: u32 = 25;
 /// Consecutive failures to read the phase, which outlast an election.
 const FAILURES_MAX: u32 = 10;
 
@@ -40,8 +42,14 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let started = client.put("/v1/operator/migration/finish", client.scoped(query), "");
     let mut now: Migration =
         started.and_then(|answer| answer.json()).map_err(Failure::request("Error finishing"))?;
-    let mut failures = 0;
+    let (mut failures, mut shown, mut quiet_polls) = (0, String::new(), 0u32);
     while now.phase == "finishing" {
+        quiet_polls = quiet_polls.saturating_sub(1);
+        if !now.error.is_empty() && now.error != shown && quiet_polls == 0 {
+            quiet_polls = POLLS_PER_REPORT;
+            shown.clone_from(&now.error);
+            session.io.say(format!("Trying again: {shown}"));
+        }
         std::thread::sleep(POLL_INTERVAL);
         match client
             .get("/v1/operator/migration", client.scoped(Params::new()))
