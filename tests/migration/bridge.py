@@ -103,6 +103,23 @@ def changes_cross() -> None:
     wait_for("the key", lambda: api("db", "GET", "kv/setting?raw") == 1)
 
 
+def follows_a_restore_in_consul(pair: Pair) -> None:
+    def register(status: str) -> None:
+        check = {"CheckID": "c", "Name": "c", "Status": status, "Output": "\u00e9" * 100_000}
+        api("old", "PUT", "catalog/register", {"Node": "restored", "Address": "127.0.0.1", "Check": check})
+
+    def mirrored(status: str) -> bool:
+        return [(check["Status"], len(check["Output"])) for check in api("new", "GET", "health/node/restored")] == [(status, 2048)]
+
+    register("critical")
+    pair.shell('consul snapshot save -http-addr="$OLD" earlier.snap')
+    register("passing")
+    api("old", "PUT", "kv/later", 1)
+    wait_for("the later state", lambda: mirrored("passing") and api("new", "GET", "kv/later"))
+    pair.shell('consul snapshot restore -http-addr="$OLD" earlier.snap')
+    wait_for("the earlier state", lambda: mirrored("critical") and request("new", "GET", "kv/later")[0] == 404)
+
+
 def consul_owns_the_rest() -> None:
     for method, path, body in [
         ("PUT", "kv/setting", 2),
@@ -206,7 +223,7 @@ def run(pair: Pair, nodes: int, keys: int | None, *, interrupts: bool) -> None:
     changes_cross()
     consul_owns_the_rest()
     stays_idle()
-    for part in (reports_its_lag, fails_over, repairs_a_restore, move_back_after_a_crash, deletes_nothing_in_doubt):
+    for part in (reports_its_lag, follows_a_restore_in_consul, fails_over, repairs_a_restore, move_back_after_a_crash, deletes_nothing_in_doubt):
         part(pair)
         print(f"ok: {part.__name__}")
 

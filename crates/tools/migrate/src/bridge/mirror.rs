@@ -28,6 +28,8 @@ use tokio::{
 const CONCURRENT_NODES: usize = 16;
 /// Older releases of Consul take 64 operations in a transaction.
 const OPERATIONS_MAX: usize = 63;
+/// Half of the default size limit of a transaction.
+const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 /// A node may be behind for this long before the bridge counts as not current.
 const LAG_MAX: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -191,7 +193,10 @@ impl<'a> Mirror<'a> {
     async fn write(&self, side: Side, name: &str, writes: &Writes) -> Result<(), Error> {
         let mut guard = writes.guard.clone();
         let alone = (writes.has_transaction() && writes.operations.is_empty()).then_some(&[][..]);
-        for operations in writes.operations.chunks(OPERATIONS_MAX).chain(alone) {
+        let largest =
+            writes.operations.iter().map(|operation| operation.to_string().len()).max().unwrap_or(1);
+        let together = (TRANSACTION_BYTES_MAX / largest).clamp(1, OPERATIONS_MAX);
+        for operations in writes.operations.chunks(together).chain(alone) {
             let done = self.transact(side, &[&[guard.clone()], operations].concat()).await?;
             guard["Node"]["Node"]["ModifyIndex"] = done["Results"][0]["Node"]["ModifyIndex"].clone();
         }

@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use types::{names::SERVER_SERVICE, record::SERF_HEALTH};
 
+/// What a mirror keeps of a check's output and notes. More could exceed the size of a transaction, and hold back the status.
+const TEXT_BYTES_MAX: usize = 4096;
+
 #[derive(Clone, Default, Debug)]
 pub(super) struct Node {
     /// `null` if there is no such node.
@@ -97,8 +100,12 @@ impl Node {
         let checks = self.checks.values().filter(has_owner).map(|check| {
             let id = Some(text(check, "CheckID")).filter(|id| *id != SERF_HEALTH).unwrap_or(MIRRORED_HEALTH);
             let mut kept = json!({ "Node": name, "CheckID": id });
-            for field in ["Name", "Status", "Notes", "Output", "ServiceID"] {
+            for field in ["Name", "Status", "ServiceID"] {
                 kept[field] = text(check, field).into();
+            }
+            for field in ["Notes", "Output"] {
+                let whole = text(check, field);
+                kept[field] = whole[..whole.floor_char_boundary(TEXT_BYTES_MAX)].into();
             }
             (id.to_lowercase(), kept)
         });

@@ -46,22 +46,28 @@ struct Query<'a> {
 }
 
 impl Query<'_> {
-    /// Waits for the next answer.
-    async fn next(&mut self) -> Value {
+    /// Waits for the next answer. Also returns whether the cluster may have restored a snapshot.
+    async fn next(&mut self) -> (Value, bool) {
+        let mut is_restored = false;
         let (Watcher { cluster, failing, failures }, mut backoff) = (self.watcher, BACKOFF);
         loop {
             sleep_until(self.earliest).await;
-            self.earliest = Instant::now() + GAP;
+            let began = Instant::now();
+            self.earliest = began + GAP;
             match cluster.blocking(self.path.clone(), self.index, WAIT).await {
+                // A restore ends Consul's queries with the old data, and the next would wait for an index that is now far ahead.
+                Ok((index, _)) if index == self.index && index > 0 && began.elapsed() < WAIT => {
+                    (self.index, is_restored) = (0, true);
+                }
                 Ok((index, body)) => {
                     failing.borrow_mut().remove(&self.path.to_string());
-                    self.index = index.max(1);
-                    return body;
+                    let has_fallen = std::mem::replace(&mut self.index, index.max(1)) > index.max(1);
+                    return (body, is_restored || has_fallen);
                 }
                 Err(error) => {
                     failing.borrow_mut().insert(self.path.to_string(), error.to_string());
                     failures.update(|count| count + 1);
-                    self.index = 0;
+                    (self.index, is_restored) = (0, true);
                     sleep(backoff.advance()).await;
                 }
             }
@@ -97,7 +103,7 @@ impl<'a> Watcher<'a> {
         let mut known = BTreeMap::<String, (Option<u64>, Option<AbortHandle>)>::new();
         loop {
             let mut listed = pin!(list.next());
-            let nodes = loop {
+            let (nodes, is_restored) = loop {
                 tokio::select! {
                     nodes = &mut listed => break nodes,
                     Some(_aborted) = following.next() => {}
@@ -107,7 +113,7 @@ impl<'a> Watcher<'a> {
             for node in items(&nodes) {
                 let (name, index) = (text(node, "Node").to_owned(), node["ModifyIndex"].as_u64());
                 let (old_index, handle) = before.remove(&name).unwrap_or_default();
-                if old_index != index {
+                if old_index != index || is_restored {
                     queue.mark(&name);
                 }
                 let handle = if is_mirrored(node) {
@@ -137,7 +143,7 @@ impl<'a> Watcher<'a> {
     async fn follow_part(&self, path: Path, node: &str, queue: &Queue) -> Infallible {
         let (mut query, mut marked) = (self.query(path), None);
         loop {
-            let mut body = query.next().await;
+            let (mut body, _) = query.next().await;
             // A check's output alone is not worth a comparison.
             for check in body.as_array_mut().into_iter().flatten() {
                 remove(check, &["Output", "ModifyIndex"]);

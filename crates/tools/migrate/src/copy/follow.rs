@@ -4,7 +4,7 @@ use crate::{Cluster, read::Watch};
 use futures_util::future::{pending, select_all};
 use poll::Backoff;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The maximum number of blocking queries per group. An agent allows 200 connections per client by default.
 const WATCHES_MAX: usize = 32;
@@ -16,6 +16,7 @@ const RESYNC: Duration = Duration::from_secs(300);
 const CONFLICT_RESYNC: Duration = Duration::from_secs(30);
 /// The maximum backoff after an error.
 const RETRY_MAX: Duration = Duration::from_secs(15);
+const WAIT: Duration = Duration::from_secs(60);
 /// The minimum time between two copies of a group.
 const GAP: Duration = Duration::from_millis(200);
 
@@ -53,15 +54,17 @@ pub(super) async fn until_due(source: &Cluster, round: Round) {
     let _timed_out = timeout(limit, any).await;
 }
 
-/// Waits until a watched listing changes. Also returns on an error or a lower index, because the source may have been restarted or
-/// restored.
+/// Waits until a watched listing changes. Also returns on an error, a lower index or an early answer, because the source may have been
+/// restarted or restored.
 async fn until_changed(source: &Cluster, watch: &Watch) {
     let mut params = watch.params.clone();
-    params.extend([("index", watch.index.to_string()), ("wait", "60s".into())]);
+    params.extend([("index", watch.index.to_string()), ("wait", format!("{}s", WAIT.as_secs()))]);
+    let mut began = Instant::now();
     while let Ok(answer) = source.get(watch.path.clone(), params.clone()).await
         && matches!(answer.status, 200 | 404)
         && answer.index == watch.index
+        && began.elapsed() >= WAIT
     {
-        sleep(GAP).await;
+        began = Instant::now();
     }
 }
