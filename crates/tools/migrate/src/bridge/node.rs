@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use types::{names::SERVER_SERVICE, record::SERF_HEALTH};
 
 /// What a mirror keeps of a check's output and notes. More could exceed the size of a transaction, and hold back the status.
-const TEXT_BYTES_MAX: usize = 4096;
+const TEXT_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Node {
