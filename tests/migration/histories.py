@@ -24,7 +24,8 @@ PACE_S = 0.1
 KEY_LIFE_S = 15
 """Keys are replaced, because short histories are quick to check."""
 KEYS = 2
-NOT_APPLIED = ("No known Consul servers", "nothing was changed", "rate limit exceeded")
+NOT_APPLIED = ("No known Consul servers", "nothing was changed", "rate limit exceeded", "rpc error getting client")
+"""With the last, Consul could not connect to its leader. Many writes of unknown outcome would leave a key undecided."""
 
 
 class History:
