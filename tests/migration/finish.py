@@ -95,6 +95,9 @@ def forwards_writes_to_external_nodes() -> None:
         api("db", "PUT", "catalog/register", {"Node": "mail", "Address": "127.0.0.1", "Service": {"Service": "mail", "Port": port}})
         assert ports("old") == [port]
         wait_for("the mirror", lambda port=port: ports("new") == [port])  # type: ignore[misc]
+    node = api("db", "GET", "catalog/node/mail")["Node"]
+    for path, body in [("catalog/register", {"Node": "mail", "Address": "127.0.0.2", "NodeMeta": node["Meta"]}), ("txn", [{"Node": {"Verb": "set", "Node": node}}])]:
+        assert "only the migration bridge" in request("db", "PUT", path, body)[1], path
     checks = [{"Check": {"Verb": "set", "Check": {"Node": node, "CheckID": "c", "Name": "c", "Status": "critical"}}} for node in ("mail", "db")]
     assert "nodes of both clusters" in request("db", "PUT", "txn", checks)[1]
     api("db", "PUT", "txn", checks[:1])

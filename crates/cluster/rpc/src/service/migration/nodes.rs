@@ -11,6 +11,7 @@ use types::{
 /// The node metadata that every agent registers.
 const AGENT_KEY: &str = "consul-network-segment";
 const MIXED: &str = "the transaction names nodes of both clusters of the migration: send one for each";
+const MARKED: &str = "only the migration bridge may write the node metadata praetor-mirror-of: leave it out";
 
 fn is_from_agent(register: &Register) -> bool {
     !register.id.is_empty()
@@ -33,7 +34,18 @@ pub(super) fn are_consuls(store: &Store, command: &Command, forwards: bool) -> R
             node.meta.as_ref().is_some_and(|meta| meta.contains_key(MIRROR_KEY))
         })
     };
+    let marks_node = |op: &TxnOp| {
+        op.writes()
+            && matches!(op, TxnOp::Node { node, .. } if node.meta.as_ref().is_some_and(|meta| meta.contains_key(MIRROR_KEY)))
+    };
     match command.unwrapped() {
+        // A client may write back what it has read. The bridge would take the original for a mirror without one, and delete it.
+        Command::Register(register)
+            if register.node_meta.as_ref().is_some_and(|meta| meta.contains_key(MIRROR_KEY)) =>
+        {
+            Err(RequestError::Refused(MARKED.into()))
+        }
+        Command::Txn { ops, .. } if ops.iter().any(marks_node) => Err(RequestError::Refused(MARKED.into())),
         Command::Register(register) => Ok(register.peer.is_local()
             && !is_from_agent(register)
             && is_consuls(&register.tenancy, &register.node, forwards)),
