@@ -14,10 +14,11 @@ fn local(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// The text of all saved configurations.
+/// The text of all saved configurations. A save in progress has a temporary file, which a restarted proxy does not read.
 fn saved(state: &Path) -> Vec<String> {
     let files = fs::read_dir(state.join("proxies")).into_iter().flatten().flatten();
-    files.filter_map(|file| fs::read_to_string(file.path()).ok()).collect()
+    let paths = files.map(|file| file.path()).filter(|path| path.extension() == Some("plans".as_ref()));
+    paths.filter_map(|path| fs::read_to_string(path).ok()).collect()
 }
 
 #[test]
