@@ -145,9 +145,12 @@ def overload_is_bounded_and_passes(dc: Datacenter) -> None:
         early.connect()
         with stalled(port, 200, 1):
             dc.until("the descriptors are used up", dc.logs, lambda logs: "cannot accept a connection" in logs)
+            # The proxy may still free a descriptor, such as that of the configuration it is saving. No request must get it.
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (0, limits[1]))
             for _ in range(12):
                 early.request("GET", "/")
                 assert b"overflow" in early.getresponse().read()
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (100, limits[1]))
     dc.ends(port, 200)
     assert not total(dc, "web", "cluster.app.*ejections"), "the instances are not at fault"
     resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
