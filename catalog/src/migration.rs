@@ -16,12 +16,12 @@ use types::{
     command::{Deregister, Register},
     entry::{ConfigEntry, EntryKey, EntryKind},
     format::Rules,
-    migration::{Finish, MIRROR_KEY, MIRRORED_HEALTH},
+    migration::{Finish, MIRRORED_HEALTH, Origin},
     record::{HealthCheck, NodeService, SERF_HEALTH, Session},
 };
 
-fn is_mirror(row: &NodeRow) -> bool {
-    row.node.meta.as_ref().is_some_and(|meta| meta.contains_key(MIRROR_KEY))
+fn is_mirror(row: &NodeRow, of: Origin) -> bool {
+    of.is_mirrored(&row.node.name, row.node.meta.as_ref())
 }
 
 fn has_agent(row: &NodeRow) -> bool {
@@ -180,20 +180,24 @@ impl Store {
         consul: &Self,
         changes: &mut ChangeSet,
     ) -> Result<(), Str> {
-        for row in self.default_nodes().iter().filter(|row| is_mirror(row)) {
+        for row in self.default_nodes().iter().filter(|row| is_mirror(row, Origin::Consul)) {
             let request = Deregister { node: row.node.name.clone(), ..Deregister::default() };
             self.edit(ctx, changes, |edit| catalog::deregister(edit, &request))?;
         }
-        for row in consul.default_nodes().iter().filter(|row| !is_mirror(row) && !has_agent(row)) {
+        for row in
+            consul.default_nodes().iter().filter(|row| !is_mirror(row, Origin::Praetor) && !has_agent(row))
+        {
             let node = &row.node;
             if self.node_row(&node.tenancy, &node.peer, &node.name).is_some_and(has_agent) {
                 continue;
             }
             // A registration would rename that node.
             if let Some(twin) = self.node_with_id(&node.tenancy, &node.id).filter(|twin| has_agent(twin)) {
-                return Err(
-                    format!("the external node {}: it has the ID of {}", node.name, twin.node.name).into()
-                );
+                let (name, twin) = (&node.name, &twin.node.name);
+                return Err(format!(
+                    "the external node {name}: it has the ID of {twin}; deregister it in Consul, and register it again without that ID"
+                )
+                .into());
             }
             for request in registrations(row) {
                 self.edit(ctx, changes, |edit| catalog::register(edit, &request, Rules::Revised))

@@ -69,7 +69,8 @@ def keeps_access_rules() -> None:
     api("db", "PUT", "config", {"Kind": "service-defaults", "Name": "x"})
     assert api("old", "GET", "config/service-defaults/x") and api("db", "GET", "config/service-defaults/x")
     mixed = [{"KV": {"Verb": "set", "Key": "k"}}, {"Node": {"Verb": "get", "Node": {"Node": "db"}}}]
-    for method, path, body in [("PUT", "kv/k?ttl=1m", 1), ("PUT", "txn", mixed), ("GET", "changes/kv/", None), ("PUT", "namespace", {"Name": "team"})]:
+    foreign = ("PUT", "connect/intentions/exact?source=team/web&destination=db", {"Action": "allow"})
+    for method, path, body in [("PUT", "kv/k?ttl=1m", 1), ("PUT", "txn", mixed), ("GET", "changes/kv/", None), ("PUT", "namespace", {"Name": "team"}), foreign]:
         status, text = request("db", method, path, body)
         assert status in (400, 500) and "Consul owns this data" in text, f"{method} {path}: {status} {text}"
 
@@ -95,9 +96,17 @@ def forwards_writes_to_external_nodes() -> None:
         api("db", "PUT", "catalog/register", {"Node": "mail", "Address": "127.0.0.1", "Service": {"Service": "mail", "Port": port}})
         assert ports("old") == [port]
         wait_for("the mirror", lambda port=port: ports("new") == [port])  # type: ignore[misc]
+    # Clients write back what they have read, to this node and to others.
     node = api("db", "GET", "catalog/node/mail")["Node"]
-    for path, body in [("catalog/register", {"Node": "mail", "Address": "127.0.0.2", "NodeMeta": node["Meta"]}), ("txn", [{"Node": {"Verb": "set", "Node": node}}])]:
-        assert "only the migration bridge" in request("db", "PUT", path, body)[1], path
+    copies = [("db", "mail", node["Meta"]), ("old", "clone", api("old", "GET", "catalog/node/db")["Node"]["Meta"]), ("db", "clone", node["Meta"])]
+    for number, (host, name, meta) in enumerate(copies):
+        address = f"127.0.0.{number + 2}"
+        api(host, "PUT", "catalog/register", {"Node": name, "Address": address, "NodeMeta": meta})
+        wait_for("the mirror", lambda name=name, address=address: (api("new", "GET", f"catalog/node/{name}") or {}).get("Node", {}).get("Address") == address)  # type: ignore[misc]
+        assert api("old", "GET", f"catalog/node/{name}")["Node"]["Address"] == address
+    api("db", "PUT", "catalog/deregister", {"Node": "clone"})
+    assert "only the migration bridge" in request("db", "PUT", "catalog/register", {"Node": "db", "Address": "127.0.0.2", "NodeMeta": {"praetor-mirror-of": "consul/db"}})[1]
+    assert "the index of a mirror" in request("db", "PUT", "txn", [{"Node": {"Verb": "cas", "Node": node}}])[1]
     checks = [{"Check": {"Verb": "set", "Check": {"Node": node, "CheckID": "c", "Name": "c", "Status": "critical"}}} for node in ("mail", "db")]
     assert "nodes of both clusters" in request("db", "PUT", "txn", checks)[1]
     api("db", "PUT", "txn", checks[:1])
@@ -161,7 +170,7 @@ def refuses_too_early(pair: Pair) -> None:
     fails(pair, "sessions remain on Consul's agents: old")
     api("old", "PUT", f"session/destroy/{session}")
     api("old", "PUT", "catalog/register", {"Node": "twin", "Address": "127.0.0.1", "ID": api("db", "GET", "agent/self")["Config"]["NodeID"]})
-    fails(pair, "the external node twin")
+    fails(pair, "the external node twin: it has the ID of db; deregister")
     api("old", "PUT", "catalog/deregister", {"Node": "twin"})
     assert "frozen" not in fails(pair, "accept writes after a reload")
     assert api("db", "PUT", "kv/still", 1) and api("old", "GET", "kv/still?raw") == 1

@@ -8,6 +8,7 @@ CONSUL may be Praetor too. It runs in network, mount and PID namespaces of its o
 import contextlib
 import itertools
 import time
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from deployment import Deployment
     from fleet import Datacenter
 
+WATCHERS = 360
 IDLE_S = 5
 """How long an idle catalog is observed. The bridge renews its lock twice in that time."""
 
@@ -102,6 +104,28 @@ class Rehearsal:
             return indexes() == before
 
         until("idle catalogs", is_idle)
+
+    def writes_from_afar(self, host: Machine) -> None:
+        """`host` has moved, and is in the secondary datacenter. Its server gets more watchers than the primary's Consul allows connections."""
+        consul = self.fleet.primary.servers["consul"][0]
+        path = f"acl/policy/{host.api('PUT', 'acl/policy', {'Name': 'afar'})['ID']}"
+        host.shows(path, "afar")
+        host.api("PUT", path, host.api("GET", path) | {"Description": "changed"})
+        assert consul.api("GET", path)["Description"] == "changed"
+        host.api("PUT", "catalog/register?dc=dc1", {"Node": "afar", "Address": "127.0.0.1"})
+        assert consul.api("GET", "catalog/node/afar")
+        host.shows("catalog/node/afar?dc=dc1", "praetor-mirror-of")
+        host.api("PUT", "catalog/deregister?dc=dc1", {"Node": "afar"})
+        assert consul.api("GET", "catalog/node/afar") is None
+        host.api("PUT", "kv/afar?dc=dc1", 0)
+        index = host.request("GET", "kv/afar?dc=dc1").headers["x-consul-index"]
+        with ThreadPoolExecutor(WATCHERS) as pool:
+            watchers = [pool.submit(host.dc.servers["praetor"][0].api, "GET", f"kv/afar?dc=dc1&raw&index={index}") for _ in range(WATCHERS)]
+            try:
+                until("polling", lambda: any("poll Consul" in one.log("praetor") for one in self.fleet.primary.servers["praetor"]))
+            finally:
+                consul.api("PUT", "kv/afar", 1)
+            assert {watcher.result() for watcher in watchers} == {1}
 
     def kill_bridge(self) -> None:
         """An instance on each side goes while no bridge runs. The stage ends only when their mirrors have gone too."""
@@ -197,6 +221,8 @@ class Rehearsal:
             self.clients.hold(db[0])
             mesh.intentions_apply(through=db[0])
             self.nomad.deploy()
+        with self.stage("write and watch from the other datacenter"):
+            self.writes_from_afar(db[0])
         with self.stage("observe the idle bridges"):
             self.stays_idle()
         with self.stage("switch PostgreSQL over to a moved replica"):

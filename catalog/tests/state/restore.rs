@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use types::{
     Tenancy,
     command::{Command, CommandResponse, KvOp},
-    migration::{Finish, MIRROR_KEY, MIRRORED_HEALTH, MigrationCommand},
+    migration::{Finish, MIRROR_KEY, MIRRORED_HEALTH, MigrationCommand, Origin},
     query::{Query, QueryResult},
     record::Session,
 };
@@ -240,10 +240,13 @@ fn a_loaded_chunk_is_released_at_once() {
 }
 
 /// A node with an agent, or the mirror of one.
-fn host(name: &str, id: u32, is_mirror: bool, status: &str) -> types::command::Register {
-    let mut host =
-        checked(node(name, id), check(if is_mirror { MIRRORED_HEALTH } else { "serfHealth" }, "", status));
-    host.node_meta = is_mirror.then(|| [(MIRROR_KEY.into(), "x".into())].into_iter().collect());
+fn host(name: &str, id: u32, mirror_of: Option<Origin>, status: &str) -> types::command::Register {
+    let mut host = checked(
+        node(name, id),
+        check(if mirror_of.is_some() { MIRRORED_HEALTH } else { "serfHealth" }, "", status),
+    );
+    host.node_meta =
+        mirror_of.map(|origin| [(MIRROR_KEY.into(), origin.mark(name).into())].into_iter().collect());
     host
 }
 
@@ -251,8 +254,8 @@ fn host(name: &str, id: u32, is_mirror: bool, status: &str) -> types::command::R
 fn a_take_over_keeps_the_locks_of_healthy_hosts_and_happens_once() {
     let (mut consul, mut w) = (World::default(), World::default());
     for (id, name, here) in [(1, "alive", "passing"), (2, "dead", "critical")] {
-        consul.ok(host(name, id, true, "passing"));
-        w.ok(host(name, id, false, here));
+        consul.ok(host(name, id, Some(Origin::Praetor), "passing"));
+        w.ok(host(name, id, None, here));
         let session = Session {
             id: name.into(),
             node: name.into(),
@@ -262,9 +265,10 @@ fn a_take_over_keeps_the_locks_of_healthy_hosts_and_happens_once() {
         consul.apply(Command::SessionCreate(Box::new(session)));
         consul.kv(KvOp::Lock { key: name.into(), value: Bytes::new(), flags: 0, session: name.into() });
     }
-    consul.ok(host("server", 3, false, "passing"));
-    w.ok(host("server", 3, true, "passing"));
-    consul.ok(with(node("outside", 4), service("db")));
+    consul.ok(host("server", 3, None, "passing"));
+    w.ok(host("server", 3, Some(Origin::Consul), "passing"));
+    // A client has written the metadata of its mirror back.
+    consul.ok(with(host("outside", 4, Some(Origin::Consul), "passing"), service("db")));
     set(&mut w, "copied", "old");
     let saved = snapshot_chunks(&consul.store);
     let take_over = |w: &mut World| {

@@ -1,14 +1,47 @@
 //! The end of a migration from Consul, in which the servers take over what Consul has owned.
 
-use crate::Str;
+use crate::{Str, record::Map};
 use serde::{Deserialize, Serialize};
 
 /// The format version that this module's types require.
 pub const FORMAT: u8 = 6;
-/// The node metadata that names the cluster from which a node is mirrored.
+/// The node metadata that holds a mirror's [mark](Origin::mark).
 pub const MIRROR_KEY: &str = "praetor-mirror-of";
 /// The ID of `serfHealth` in a mirror. A leader deregisters a node that has that check and is not a member.
 pub const MIRRORED_HEALTH: &str = "mirroredSerfHealth";
+
+/// How much of a node's name its mark has. The values of metadata are limited to 512 bytes.
+const MARKED_NAME_BYTES_MAX: usize = 256;
+
+/// The cluster that has the original of a mirror.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Origin {
+    /// The mirror is in Praetor.
+    Consul,
+    /// The mirror is in Consul.
+    Praetor,
+}
+
+impl Origin {
+    /// Its name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Consul => "consul",
+            Self::Praetor => "praetor",
+        }
+    }
+
+    /// The value of [`MIRROR_KEY`] in the mirror of `node`. Clients copy metadata, so it counts for no other node, and not in the origin.
+    pub fn mark(self, node: &str) -> String {
+        let node = node.to_lowercase();
+        format!("{}/{}", self.as_str(), &node[..node.floor_char_boundary(MARKED_NAME_BYTES_MAX)])
+    }
+
+    /// Whether `node`, which has this metadata in the other cluster, is a mirror.
+    pub fn is_mirrored(self, node: &str, meta: Option<&Map>) -> bool {
+        meta.and_then(|meta| meta.get(MIRROR_KEY)).is_some_and(|mark| *mark == *self.mark(node))
+    }
+}
 
 /// How far `migrate finish` has come. Nothing is stored before it is first run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use catalog::{Store, TakeOverTrial};
 use poll::Backoff;
-use rpc::{Consensus, Restore, RestoreError, Service, ViewHub, Writer as _};
+use rpc::{Consensus, Restore, RestoreError, Service, ViewHub, Writer as _, migration::RESTORE_PREFIX};
 use runtime::WallClock;
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
@@ -165,7 +165,7 @@ impl Finisher {
             self.submit(Command::RestoreAbort).await?;
         }
         let id = Str::from(format!(
-            "migration-{}-{}-{number}",
+            "{RESTORE_PREFIX}{}-{}-{number}",
             self.consensus.leadership().term,
             self.hub.applied()
         ));

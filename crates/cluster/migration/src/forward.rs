@@ -12,16 +12,13 @@ use catalog::{Copied, Store};
 use futures_util::future::OptionFuture;
 use poll::Backoff;
 use rpc::{
-    migration::{CONSUL_TIMEOUT, Effect, HttpCall, HttpReply},
+    migration::{CONSUL_TIMEOUT, Effect, HttpCall, HttpReply, SESSION_TIMEOUT, TURN_TIMEOUT},
     ports::ConsulServers,
 };
 use runtime::BoxFuture;
 use serde_json::Value;
 use std::time::Duration;
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep_until, timeout};
 use types::{
     PeerName, RequestError, SecretToken, Str, Tenancy,
     acl::ANONYMOUS_SECRET,
@@ -31,12 +28,9 @@ use types::{
     record::SERF_HEALTH,
 };
 
-const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest wait of a blocking query. Zero would select Consul's default.
 const POLL_WAIT: Duration = Duration::from_millis(1);
-/// How long a new session waits for the mirror of its checks.
-const MIRROR_TIMEOUT: Duration = Duration::from_secs(2);
 const SESSION_RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(400));
 /// How long the response to a registration waits for its mirror.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -44,6 +38,10 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// Counts a large response towards the memory budget while it arrives, because every reader gets a copy of its own.
 fn find_room(buffered: usize, more: usize) -> Result<(), RequestError> {
     if buffered + more < overload::LARGE_BYTES { Ok(()) } else { overload::current::keep(more) }
+}
+
+fn source() -> overload::Source {
+    overload::current::origin().unwrap_or_default().source
 }
 
 /// Renames a check in the `NodeChecks` of a session, or of each in a list.
@@ -117,9 +115,11 @@ impl Consul {
             }
             Effect::Renewal => (None, Patience::default()),
         };
-        let _turn = timeout(TURN_TIMEOUT, OptionFuture::from(turns.map(Semaphore::acquire))).await.map_err(
-            |_elapsed| RequestError::RateLimited(shed("too many requests wait for Consul", 1).into()),
-        )?;
+        let _turn = timeout(TURN_TIMEOUT, OptionFuture::from(turns.map(|turns| turns.wait(source()))))
+            .await
+            .map_err(|_elapsed| {
+                RequestError::RateLimited(shed("too many requests wait for Consul", 1).into())
+            })?;
         self.ask_any((&call.method, &target(call, wait)), token, body, patience).await.map_err(|error| {
             match error {
                 RelayError { shed: Some(shed), .. } => shed,
@@ -136,19 +136,19 @@ impl Consul {
         call: &HttpCall,
         body: &Bytes,
     ) -> Result<ApiResponse, RequestError> {
-        let (give_up, mut pause) = (Instant::now() + MIRROR_TIMEOUT, SESSION_RETRY);
+        let (give_up, mut pause) = (Instant::now() + SESSION_TIMEOUT, SESSION_RETRY);
         loop {
             let answer = self.ask_in_turn(token, call, body, Duration::ZERO).await?;
             if !lacks_health(&answer) || Instant::now() >= give_up {
                 return Ok(answer);
             }
-            sleep(pause.advance()).await;
+            sleep_until(give_up.min(Instant::now() + pause.advance())).await;
         }
     }
 
     /// Finds a connection for a blocking query, if Consul has one to spare.
     async fn slot(&self) -> Option<Slot<'_>> {
-        if let Some(slot) = self.connections.slot() {
+        if let Some(slot) = self.connections.slot(source()) {
             return Some(slot);
         }
         if self.connections.needs_limit(Instant::now())
@@ -159,7 +159,7 @@ impl Consul {
                 self.connections.set_limit(own.debug_config.connections_max, nodes.len());
             }
         }
-        self.connections.slot()
+        self.connections.slot(source())
     }
 
     /// Runs a blocking query. While it has no connection, it polls.

@@ -10,10 +10,21 @@ use types::{
     names::fold,
 };
 
-/// A text field of a JSON object. Consul accepts its name in any case.
+/// A field of a JSON object. Consul accepts its name in any case.
+fn member<'a>(object: &'a Value, name: &str) -> Option<&'a Value> {
+    Some(object.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?.1)
+}
+
 fn field(json: &[u8], name: &str) -> Option<Str> {
-    let Value::Object(fields) = serde_json::from_slice(json).ok()? else { return None };
-    fields.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?.1.as_str().map(Str::new)
+    member(&serde_json::from_slice(json).ok()?, name)?.as_str().map(Str::new)
+}
+
+/// The node of a transaction's last operation.
+fn last_node(transaction: &[u8]) -> Option<Str> {
+    let ops: Vec<Value> = serde_json::from_slice(transaction).ok()?;
+    let op = ops.last()?;
+    let paths: [&[&str]; 3] = [&["Node", "Node", "Node"], &["Service", "Node"], &["Check", "Check", "Node"]];
+    paths.iter().find_map(|path| path.iter().copied().try_fold(op, member)?.as_str().map(Str::new))
 }
 
 fn entry(kind: EntryKind, name: &str) -> Copied {
@@ -52,6 +63,7 @@ pub(crate) fn object(
             name.map_or(Copied::Intentions, |name| entry(EntryKind::ServiceIntentions, name))
         }
         ["catalog", _] => Copied::Node(field(&call.body, "Node")?),
+        ["txn"] => Copied::Node(last_node(&call.body)?),
         _ => return None,
     };
     (call.method != "DELETE" || before.copied_index(&object).is_some()).then_some(object)
@@ -86,6 +98,8 @@ mod tests {
             ("POST /v1/connect/intentions", r#"{"DestinationName":"db"}"#, r#"{"ID":"b"}"#, intentions("db")),
             ("PUT /v1/connect/intentions/b", "{}", "", Some(Copied::Intentions)),
             ("PUT /v1/catalog/deregister", r#"{"node":"n"}"#, "true", Some(Copied::Node("n".into()))),
+            ("PUT /v1/txn", r#"[{"check":{"Check":{"Node":"n"}}}]"#, "{}", Some(Copied::Node("n".into()))),
+            ("PUT /v1/txn", r#"[{"KV":{"Key":"n"}}]"#, "{}", None),
             ("PUT /v1/kv/config", "", "true", None),
             ("PUT /v1/session/create", "", r#"{"ID":"b"}"#, None),
         ] {

@@ -7,7 +7,9 @@ use crate::{
     ServiceConfig,
     envelope::Body,
     message::{DeskRequest, KeyringOp},
-    migration::{CONSUL_TIMEOUT, COPY_TIMEOUT, Effect, HELD_WRITE_TIMEOUT, MigrationRequest},
+    migration::{
+        COPY_TIMEOUT, Effect, HELD_WRITE_INTERVAL, HELD_WRITE_TIMEOUT, MigrationRequest, SEND_TIMEOUT,
+    },
 };
 use acl::{Level, Resource};
 use std::time::Duration;
@@ -164,7 +166,10 @@ impl Facts {
                 let wait = config.wait(longest);
                 wait + wait / 12 + config.hold
             }
-            Wait::Consul => HELD_WRITE_TIMEOUT + CONSUL_TIMEOUT + config.hold + COPY_TIMEOUT,
+            // After its last attempt, the server catches up and may have to void the snapshot.
+            Wait::Consul => {
+                HELD_WRITE_TIMEOUT + HELD_WRITE_INTERVAL + SEND_TIMEOUT + 2 * config.hold + COPY_TIMEOUT
+            }
             Wait::Hold | Wait::Commit if self.repeatable => config.hold * 3 / 4,
             Wait::Hold | Wait::Commit => config.hold * 2,
         }

@@ -9,6 +9,17 @@ use types::Str;
 pub(crate) const HELD_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long Consul may take to answer. It outlasts the 7 s for which Consul holds a request during an election.
 pub const CONSUL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request waits for a connection to Consul.
+pub const TURN_TIMEOUT: Duration = Duration::from_secs(5);
+/// For how long a new session is tried again while Consul lacks the mirror of its checks.
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest that [`ConsulServers::send`](crate::ports::ConsulServers::send) takes for a write.
+pub(crate) const SEND_TIMEOUT: Duration =
+    SESSION_TIMEOUT.saturating_add(TURN_TIMEOUT).saturating_add(CONSUL_TIMEOUT);
+/// How often a write that a frozen Consul has refused is sent again, in case that the refusal had another cause.
+pub(crate) const HELD_WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// The beginning of the ID of each restore that `migrate finish` stages.
+pub const RESTORE_PREFIX: &str = "migration-";
 /// How long the response to a write waits for the bridge's copy of it.
 pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -66,6 +66,12 @@ fn session(ctx: &Ctx<'_>, body: &[u8]) -> Option<Bytes> {
     Some(body.to_string().into())
 }
 
+/// Whether an end of an intention is outside the default namespace and partition.
+fn names_namespace(ctx: &Ctx<'_>) -> bool {
+    let ends = ["source", "destination"].into_iter().map(|end| ctx.params.get(end));
+    ends.flat_map(|name| name.rsplit('/').skip(1)).any(|scope| scope != "default")
+}
+
 /// Returns `None` for a request that is invalid, or that Consul cannot answer. Its handler then says why.
 fn call(ctx: &Ctx<'_>, path: &str, mut body: Bytes, is_refused: bool) -> Option<HttpCall> {
     let (index, wait) = options::blocking(ctx).ok()?;
@@ -89,6 +95,8 @@ fn call(ctx: &Ctx<'_>, path: &str, mut body: Bytes, is_refused: bool) -> Option<
             }
             if ops.iter().any(TxnOp::writes) { Effect::Write } else { read(false) }
         }
+        // Consul would drop the namespace, and admit the service of that name in its only one.
+        "/v1/connect/intentions/exact" if names_namespace(ctx) => return None,
         "/v1/session/create" => {
             body = session(ctx, &body)?;
             Effect::Write

@@ -6,7 +6,7 @@ use crate::object::{Hold, Id, Kind, Object, Scope, items, short_hash, text};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use types::acl::{ANONYMOUS, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, HIDDEN};
-pub(crate) use types::migration::{MIRROR_KEY, MIRRORED_HEALTH};
+pub(crate) use types::migration::{MIRROR_KEY, MIRRORED_HEALTH, Origin};
 
 /// The reason for skipping a node that runs an agent.
 const AGENT: &str = "an agent runs on this node";
@@ -237,9 +237,9 @@ fn query(scope: &Scope, row: Value) -> (Id, Object) {
     (id, query)
 }
 
-/// Whether `migrate bridge` has written `node`.
-pub(crate) fn is_mirrored(node: &Value) -> bool {
-    node["Meta"].get(MIRROR_KEY).is_some()
+/// Whether `migrate bridge` has written `node` as a mirror.
+pub(crate) fn is_mirrored(node: &Value, from: Origin) -> bool {
+    node["Meta"][MIRROR_KEY].as_str().is_some_and(|mark| mark == from.mark(text(node, "Node")))
 }
 
 /// Whether an agent runs on `node`, a row of `/v1/internal/ui/nodes`. The node metadata is checked too, because an agent can register it
@@ -247,7 +247,7 @@ pub(crate) fn is_mirrored(node: &Value) -> bool {
 pub(crate) fn has_agent(node: &Value) -> bool {
     items(&node["Checks"]).iter().any(|check| text(check, "CheckID") == "serfHealth")
         || node["Meta"].get("consul-network-segment").is_some()
-        || is_mirrored(node)
+        || [Origin::Consul, Origin::Praetor].into_iter().any(|from| is_mirrored(node, from))
 }
 
 /// Builds a placeholder that makes the copy skip a node, because an agent runs on that node.

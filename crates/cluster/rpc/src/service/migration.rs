@@ -11,8 +11,8 @@ use crate::{
     envelope::{Body, Envelope},
     message::Response,
     migration::{
-        COPY_TIMEOUT, Effect, HELD_WRITE_TIMEOUT, HttpCall, HttpReply, MigrationAnswer, MigrationRequest,
-        Phase, is_rate_limited,
+        COPY_TIMEOUT, Effect, HELD_WRITE_INTERVAL, HELD_WRITE_TIMEOUT, HttpCall, HttpReply, MigrationAnswer,
+        MigrationRequest, Phase, RESTORE_PREFIX, is_rate_limited,
     },
     ports::{Migration, Writer as _},
 };
@@ -39,8 +39,7 @@ const REFUSAL: &str = "Consul owns this data during the migration: send the writ
 const RESTORE_REFUSAL: &str = "migrate finish has begun, and a restore could hand the data back to a frozen Consul. \
                                Once it has ended, remove acl.tokens.migration_bridge and migration from the servers, and reload them";
 const BRIDGE_REFUSAL: &str = "the bridge may not write once migrate finish has begun";
-/// How often a write that a frozen Consul has refused is sent again, in case that the refusal had another cause.
-const HELD_WRITE_INTERVAL: Duration = Duration::from_secs(1);
+const RESTORING: &str = "a snapshot is being restored: run migrate finish once that has ended";
 
 impl Migration {
     fn phase(&self, store: &Store) -> Phase {
@@ -223,6 +222,10 @@ impl Service {
         self.catch_up(server, Instant::now() + self.config.hold).await?;
         match (allow_loss, phase()) {
             (Some(allow_loss), Phase::Forwarding | Phase::Failed(_)) => {
+                if server.hub.load().restore_progress().is_some_and(|(id, _)| !id.starts_with(RESTORE_PREFIX))
+                {
+                    return Err(RequestError::Refused(RESTORING.into()));
+                }
                 let begin = Command::Migration(MigrationCommand::Begin { allow_loss });
                 self.submit(None, self.access.own_token(), begin).await?;
             }
@@ -285,9 +288,9 @@ impl Service {
                 if is_sealed {
                     // It had passed Consul's limit before the freeze, and the snapshot may lack it.
                     let unseal = Command::Migration(MigrationCommand::Unseal);
-                    self.submit(None, self.access.own_token(), unseal)
-                        .await
-                        .map_err(|_late| RequestError::Unknown)?;
+                    let submitted =
+                        timeout(self.config.hold, self.submit(None, self.access.own_token(), unseal));
+                    submitted.await.ok().and_then(Result::ok).ok_or(RequestError::Unknown)?;
                 }
                 let _late = timeout(COPY_TIMEOUT, consul.copied(token, call, reply, &before)).await;
             }

@@ -2,7 +2,7 @@
 
 use super::{
     node::{Node, Writes},
-    plan::{self, Member, Side, Step},
+    plan::{self, Member, SIDES, Side, Step},
     queue::Queue,
     setup,
     status::Failures,
@@ -12,6 +12,7 @@ use crate::{
     Cluster, Error,
     copy::report::plural,
     object::{items, text},
+    shape::Origin,
 };
 use api_client::Path;
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
@@ -33,7 +34,6 @@ const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 /// A node may be behind for this long before the bridge counts as not current.
 const LAG_MAX: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-const NAMES: [&str; 2] = ["consul", "praetor"];
 
 pub(super) struct Mirror<'a> {
     /// Consul and Praetor.
@@ -64,11 +64,11 @@ async fn listing(cluster: &Cluster, name: &str) -> Result<Value, Error> {
 }
 
 /// The services are read first, so that the checks of each are included.
-async fn node(cluster: &Cluster, name: &str) -> Result<(Node, Value), Error> {
+async fn node(cluster: &Cluster, name: &str, other: Origin) -> Result<(Node, Value), Error> {
     let listing = listing(cluster, name).await?;
     let checks =
         if listing["Node"].is_null() { Value::Null } else { read(cluster, "/v1/health/node/", name).await? };
-    Ok((Node::new(&listing, &checks), listing))
+    Ok((Node::new(&listing, &checks, other), listing))
 }
 
 /// The state of the member `name`, and its spelling.
@@ -119,8 +119,8 @@ impl<'a> Mirror<'a> {
             }
         };
         tokio::select! {
-            never = self.watchers[0].run(&self.queue) => never,
-            never = self.watchers[1].run(&self.queue) => never,
+            never = self.watchers[0].run(&self.queue, Origin::Praetor) => never,
+            never = self.watchers[1].run(&self.queue, Origin::Consul) => never,
             never = comparing => never,
         }
     }
@@ -151,7 +151,7 @@ impl<'a> Mirror<'a> {
 
     async fn compare(&self, name: &str, pairing: &[u8]) -> Result<Compared, Error> {
         let [consul, praetor] = self.clusters;
-        let (old, new) = try_join!(node(consul, name), node(praetor, name))?;
+        let (old, new) = try_join!(node(consul, name, Origin::Praetor), node(praetor, name, Origin::Consul))?;
         let (nodes, listings) = ([old.0, new.0], [old.1, new.1]);
         let (step, spellings) = if let Some(step) = plan::usual(&nodes) {
             (step, Default::default())
@@ -173,11 +173,11 @@ impl<'a> Mirror<'a> {
                     return again("its cluster has lost the pairing key, so nothing is deleted");
                 }
                 self.transact(side, &[nodes[side].deletion()]).await?;
-                (self.print)(&format!("delete node {name} in {}", NAMES[side]));
+                (self.print)(&format!("delete node {name} in {}", SIDES[side].as_str()));
                 Ok(Compared::Equal)
             }
             Step::Mirror(from) => {
-                let writes = nodes[from].writes(NAMES[from], &nodes[1 - from]);
+                let writes = nodes[from].writes(SIDES[from], &nodes[1 - from]);
                 if writes.needs_confirmation && listing(self.clusters[from], name).await? != listings[from] {
                     return again("it has changed while it was read");
                 }
@@ -209,7 +209,11 @@ impl<'a> Mirror<'a> {
         }
         let count = usize::from(writes.changes_node) + writes.operations.len() + writes.registrations.len();
         if count > 0 && outcome.is_ok() {
-            (self.print)(&format!("mirror node {name} to {}: {}", NAMES[side], plural(count, "change")));
+            (self.print)(&format!(
+                "mirror node {name} to {}: {}",
+                SIDES[side].as_str(),
+                plural(count, "change")
+            ));
         }
         outcome
     }

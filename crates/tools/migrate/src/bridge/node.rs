@@ -2,7 +2,7 @@
 
 use crate::{
     object::{Scope, items, text},
-    shape::{MIRROR_KEY, MIRRORED_HEALTH, instance, is_mirrored, remove},
+    shape::{MIRROR_KEY, MIRRORED_HEALTH, Origin, instance, is_mirrored, remove},
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ const TEXT_BYTES_MAX: usize = 4 << 10;
 pub(super) struct Node {
     /// `null` if there is no such node.
     pub(super) row: Value,
+    is_mirror: bool,
     /// By ID in lower case, without what the cluster assigns.
     services: BTreeMap<String, Value>,
     checks: BTreeMap<String, Value>,
@@ -50,11 +51,12 @@ fn map(value: &Value) -> Value {
 }
 
 impl Node {
-    /// From the answers of `/v1/catalog/node-services` and `/v1/health/node`.
-    pub(super) fn new(listing: &Value, checks: &Value) -> Self {
+    /// From the answers of `/v1/catalog/node-services` and `/v1/health/node`, in the cluster that has the mirrors of `other`.
+    pub(super) fn new(listing: &Value, checks: &Value, other: Origin) -> Self {
         let services = items(&listing["Services"]).iter();
         Self {
             row: listing["Node"].clone(),
+            is_mirror: is_mirrored(&listing["Node"], other),
             services: services
                 .map(|row| (lower(row, "ID"), instance(&Scope::default(), row.clone())))
                 .collect(),
@@ -63,7 +65,7 @@ impl Node {
     }
 
     pub(super) fn is_mirror(&self) -> bool {
-        is_mirrored(&self.row)
+        self.is_mirror
     }
 
     pub(super) fn is_original(&self) -> bool {
@@ -80,10 +82,10 @@ impl Node {
     }
 
     /// The node as a mirror of it is stored. It has no ID, which could rename a node that has the same.
-    fn mirrored(&self, origin: &str) -> Self {
+    fn mirrored(&self, origin: Origin) -> Self {
         let mut meta = map(&self.row["Meta"]);
         remove(&mut meta, &["external-probe"]);
-        meta[MIRROR_KEY] = origin.into();
+        meta[MIRROR_KEY] = origin.mark(text(&self.row, "Node")).into();
         let (name, addresses) = (&self.row["Node"], map(&self.row["TaggedAddresses"]));
         let row = json!({ "Node": name, "Address": self.row["Address"], "TaggedAddresses": addresses, "Meta": meta });
         let mut services = self.services.clone();
@@ -110,11 +112,11 @@ impl Node {
             (id.to_lowercase(), kept)
         });
         let checks = checks.collect();
-        Self { row, services, checks }
+        Self { row, is_mirror: true, services, checks }
     }
 
     /// The writes that make `dest` a mirror of this node of the cluster `origin`.
-    pub(super) fn writes(&self, origin: &str, dest: &Self) -> Writes {
+    pub(super) fn writes(&self, origin: Origin, dest: &Self) -> Writes {
         let wanted = self.mirrored(origin);
         let name = &wanted.row["Node"];
         let changes_node = dest.row["Address"] != wanted.row["Address"]
@@ -182,6 +184,7 @@ mod tests {
         Node::new(
             &json!({ "Node": row, "Services": Vec::from_iter(services.iter().map(service)) }),
             &checks.iter().map(check).collect(),
+            Origin::Praetor,
         )
     }
 
@@ -191,7 +194,7 @@ mod tests {
             &["consul", "web"],
             &[(SERF_HEALTH, "", "passing"), ("up", "web", "critical"), ("late", "db", "passing")],
         );
-        let writes = source.writes("consul", &Node::default());
+        let writes = source.writes(Origin::Consul, &Node::default());
         assert_eq!(writes.guard["Node"]["Node"]["ModifyIndex"], 0);
         assert_eq!(
             Vec::from_iter(writes.operations.iter().map(|op| &op["Check"]["Check"]["CheckID"])),
@@ -206,12 +209,12 @@ mod tests {
     #[test]
     fn a_change_of_health_is_one_operation_and_one_of_output_none() {
         let mut source = node(&["web", "db"], &[("a", "web", "passing"), ("b", "db", "passing")]);
-        let dest = source.mirrored("consul");
+        let dest = source.mirrored(Origin::Consul);
         source.checks.get_mut("a").unwrap()["Output"] = "other".into();
-        let writes = source.writes("consul", &dest);
+        let writes = source.writes(Origin::Consul, &dest);
         assert!(!writes.has_transaction() && writes.registrations.is_empty());
         source.checks.get_mut("a").unwrap()["Status"] = "critical".into();
-        let writes = source.writes("consul", &dest);
+        let writes = source.writes(Origin::Consul, &dest);
         assert_eq!(
             (writes.operations.len(), writes.registrations.len(), writes.needs_confirmation),
             (1, 0, false)
@@ -222,7 +225,7 @@ mod tests {
     fn a_restored_node_becomes_a_mirror_without_a_gap() {
         let source = node(&["web"], &[(SERF_HEALTH, "", "passing")]);
         let writes = source.writes(
-            "consul",
+            Origin::Consul,
             &node(&["web", "old"], &[(SERF_HEALTH, "", "passing"), ("c", "old", "passing")]),
         );
         let verbs =

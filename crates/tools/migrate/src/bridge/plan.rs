@@ -1,11 +1,13 @@
 //! Decides which cluster owns a node. Does no I/O.
 
 use super::node::Node;
+use crate::shape::Origin;
 
 /// The index of a cluster in a pair.
 pub(super) type Side = usize;
 const CONSUL: Side = 0;
 const PRAETOR: Side = 1;
+pub(super) const SIDES: [Origin; 2] = [Origin::Consul, Origin::Praetor];
 
 /// What a cluster's gossip says of a name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -74,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_host_that_returns_to_consul_is_mirrored_before_it_has_a_serf_check() {
-        let returned = Node::new(&json!({ "Node": { "Node": "n" } }), &json!([]));
+        let returned = Node::new(&json!({ "Node": { "Node": "n" } }), &json!([]), Origin::Praetor);
         let nodes = [returned, Node::default()];
         assert_eq!(decide(&nodes, [Member::Alive, Member::Gone]), Step::Prune(PRAETOR));
         assert_eq!(decide(&nodes, [Member::Alive, Member::Unknown]), Step::Mirror(CONSUL));
@@ -82,29 +84,32 @@ mod tests {
 
     #[test]
     fn in_every_state_a_live_agent_wins_and_only_an_orphaned_mirror_is_deleted() {
-        let node = |meta: Value, checks: Value| {
-            Node::new(&json!({ "Node": { "Node": "n", "Meta": meta } }), &checks)
-        };
-        let (mark, serf) = (json!({ MIRROR_KEY: "x" }), json!([{ "CheckID": "serfHealth" }]));
-        let shapes = [
-            Node::default(),
-            node(json!({}), json!([])),
-            node(json!({}), serf.clone()),
-            node(mark.clone(), json!([])),
-            node(mark, serf),
+        let marks = [
+            Origin::Consul.mark("n"),
+            Origin::Praetor.mark("n"),
+            Origin::Consul.mark("m"),
+            Origin::Praetor.mark("m"),
         ];
-        let states =
-            Vec::from_iter(shapes.iter().flat_map(|shape| {
-                [Member::Unknown, Member::Gone, Member::Alive].map(|member| (shape, member))
-            }));
-        for (consul, praetor) in states.iter().flat_map(|a| states.iter().map(move |b| (a, b))) {
+        let states = |side: Side| {
+            let metas = marks.iter().map(|mark| json!({ MIRROR_KEY: mark })).chain([json!({})]);
+            let shapes = metas.flat_map(|meta| {
+                [json!([]), json!([{ "CheckID": "serfHealth" }])].map(|checks| {
+                    Node::new(&json!({ "Node": { "Node": "N", "Meta": meta } }), &checks, SIDES[1 - side])
+                })
+            });
+            Vec::from_iter(shapes.chain([Node::default()]).flat_map(|shape| {
+                [Member::Unknown, Member::Gone, Member::Alive].map(|member| (shape.clone(), member))
+            }))
+        };
+        let (old, new) = (states(CONSUL), states(PRAETOR));
+        for (consul, praetor) in old.iter().flat_map(|a| new.iter().map(move |b| (a, b))) {
             let (nodes, members) = ([consul.0.clone(), praetor.0.clone()], [consul.1, praetor.1]);
             let step = decide(&nodes, members);
             let is_sound = match step {
                 Step::Mirror(from) => nodes[from].is_original() && members[1 - from] == Member::Unknown,
                 Step::Prune(side) => members[side] == Member::Gone && nodes[1 - side].is_original(),
                 Step::Delete(side) => {
-                    nodes[side].is_mirror()
+                    nodes[side].row["Meta"][MIRROR_KEY] == marks[1 - side]
                         && !nodes[1 - side].is_original()
                         && !members.contains(&Member::Alive)
                 }

@@ -6,7 +6,7 @@ use super::queue::Queue;
 use crate::{
     Cluster,
     object::{items, short_hash, text},
-    shape::{is_mirrored, remove},
+    shape::{Origin, is_mirrored, remove},
 };
 use api_client::Path;
 use futures_util::{
@@ -97,7 +97,7 @@ impl<'a> Watcher<'a> {
         Query { watcher: self, path, index: 0, earliest: Instant::now() }
     }
 
-    pub(super) async fn run(&self, queue: &Queue) -> Infallible {
+    pub(super) async fn run(&self, queue: &Queue, other: Origin) -> Infallible {
         let (mut list, mut following) = (self.query(NODES.into()), FuturesUnordered::new());
         // The index of each node, and the handle of its queries.
         let mut known = BTreeMap::<String, (Option<u64>, Option<AbortHandle>)>::new();
@@ -116,7 +116,7 @@ impl<'a> Watcher<'a> {
                 if old_index != index || is_restored {
                     queue.mark(&name);
                 }
-                let handle = if is_mirrored(node) {
+                let handle = if is_mirrored(node, other) {
                     handle.iter().for_each(AbortHandle::abort);
                     None
                 } else {

@@ -5,7 +5,7 @@ use crate::{
     Selection,
     object::{Id, Kind, Listing, Object},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A change of the destination's object `from`, before the plan.
 #[derive(PartialEq, Eq, Debug)]
@@ -19,12 +19,24 @@ fn has_handle(id: &Id) -> bool {
     matches!(id.kind, Kind::Policy | Kind::Role | Kind::BindingRule)
 }
 
-/// The ID under which to create `source`, unless `dest` has another object with it.
-pub(super) fn free_handle<'a>(id: &Id, source: &'a Object, dest: &Listing) -> Option<&'a str> {
-    let handle = source.handles.first().filter(|_| has_handle(id))?;
-    let first = Id { kind: id.kind, scope: Default::default(), name: String::new() };
-    let mut same_kind = dest.objects.range(first..).take_while(|(other, _)| other.kind == id.kind);
-    same_kind.all(|(_, other)| !other.handles.contains(handle)).then_some(handle)
+/// The IDs that the destination's objects have.
+pub(crate) struct Taken<'a>(BTreeSet<(Kind, &'a str)>);
+
+impl<'a> Taken<'a> {
+    pub(super) fn new(dest: &'a Listing) -> Self {
+        let objects = dest.objects.iter().filter(|(id, _)| has_handle(id));
+        Self(
+            objects
+                .flat_map(|(id, object)| object.handles.iter().map(|handle| (id.kind, handle.as_str())))
+                .collect(),
+        )
+    }
+
+    /// The ID under which to create `source`, unless another object has it.
+    pub(super) fn free_handle<'s>(&self, id: &Id, source: &'s Object) -> Option<&'s str> {
+        let handle = source.handles.first().filter(|_| has_handle(id))?.as_str();
+        (!self.0.contains(&(id.kind, handle))).then_some(handle)
+    }
 }
 
 /// Deletions come first, because they free names.
@@ -72,7 +84,7 @@ mod tests {
             moves(&source, &dest, &all),
             [Move { from: &b, to: None }, Move { from: &a, to: Some(&b) }]
         );
-        let free = |name| free_handle(&id(name), &source.objects[&id(name)], &dest);
+        let free = |name| Taken::new(&dest).free_handle(&id(name), &source.objects[&id(name)]);
         assert_eq!([free("new"), free("b")], [Some("5"), None]);
         source.filtered = true;
         assert_eq!(moves(&source, &dest, &all), []);

@@ -454,10 +454,11 @@ impl Copier<'_> {
     /// Returns whether it has changed anything. After a refusal, the plan still copies the content.
     async fn align_ids(&mut self, source: &Listing, dest: &Listing) -> Result<bool, Error> {
         let moves = ids::moves(source, dest, &self.options.selection);
-        if !moves.is_empty() {
-            self.confirm_clusters().await?;
+        if moves.is_empty() {
+            return Ok(false);
         }
-        let writer = Writer { cluster: self.dest, profile: &self.to, source, dest, keeps_ids: true };
+        self.confirm_clusters().await?;
+        let writer = Writer { cluster: self.dest, profile: &self.to, source, dest, taken: None };
         for ids::Move { from, to } in &moves {
             let step = Step {
                 action: to.map_or(Action::Delete, |_| Action::Update),
@@ -470,7 +471,7 @@ impl Copier<'_> {
                 }
             }
         }
-        Ok(!moves.is_empty())
+        Ok(true)
     }
 
     /// Executes `steps` against the destination and records their outcomes. Returns the steps that succeeded.
@@ -493,9 +494,8 @@ impl Copier<'_> {
             steps.iter().for_each(|step| finished(step, Ok(())));
             Ok(None)
         } else {
-            Writer { cluster: self.dest, profile: &self.to, source, dest, keeps_ids: self.keeps_ids }
-                .apply(steps, finished)
-                .await
+            let taken = self.keeps_ids.then(|| ids::Taken::new(dest));
+            Writer { cluster: self.dest, profile: &self.to, source, dest, taken }.apply(steps, finished).await
         };
         self.record
             .update(done.iter().map(|step| plan::recorded(step, source)).collect())

@@ -30,7 +30,8 @@ pub(crate) struct Writer<'a> {
     pub(crate) profile: &'a Profile,
     pub(crate) source: &'a Listing,
     pub(crate) dest: &'a Listing,
-    pub(crate) keeps_ids: bool,
+    /// With it, new objects get the IDs that they have in the source.
+    pub(crate) taken: Option<ids::Taken<'a>>,
 }
 
 impl Writer<'_> {
@@ -152,9 +153,7 @@ impl Writer<'_> {
             },
             Kind::Node | Kind::Service => return self.register(id, source, dest).await,
             _ if dest.is_none() && !is_builtin(id) => {
-                if self.keeps_ids
-                    && let Some(handle) = ids::free_handle(id, source, self.dest)
-                {
+                if let Some(handle) = self.taken.as_ref().and_then(|taken| taken.free_handle(id, source)) {
                     body["ID"] = handle.into();
                     params.push(("keep-id", String::new()));
                 }

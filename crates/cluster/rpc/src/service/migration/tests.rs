@@ -1,6 +1,7 @@
 use super::*;
 use crate::{
     Consensus as _, Reader as _,
+    migration::SEND_TIMEOUT,
     ports::ConsulServers,
     service::world::{World, put},
 };
@@ -9,6 +10,7 @@ use tokio::time::sleep;
 use types::{Tenancy, command::CommandResponse, query::QueryOptions};
 
 const LATENCY: Duration = Duration::from_millis(100);
+const SLOW: &str = "/v1/kv/slow";
 
 /// Answers each request with this status after [`LATENCY`], and records its token.
 struct Consul(u16, Mutex<Vec<SecretToken>>);
@@ -17,12 +19,14 @@ impl ConsulServers for Consul {
     fn send<'a>(
         &'a self,
         token: &'a SecretToken,
-        _: &'a HttpCall,
+        call: &'a HttpCall,
         wait: Duration,
     ) -> BoxFuture<'a, Result<HttpReply, RequestError>> {
         self.1.lock().push(token.clone());
         Box::pin(async move {
-            sleep(LATENCY + wait).await;
+            // The slowest attempt is the last one.
+            let is_slow = call.path == SLOW && self.1.lock().len() == 19;
+            sleep(if is_slow { SEND_TIMEOUT } else { LATENCY + wait }).await;
             Ok(HttpReply { status: self.0, headers: Vec::new(), body: "rate limit exceeded".into() })
         })
     }
@@ -177,4 +181,30 @@ async fn a_write_from_another_datacenter_is_held_as_long_as_a_local_one() {
     let (write, renewal, ()) =
         tokio::join!(held(Effect::Write), held(Effect::Renewal), take_over(&world, late));
     assert_eq!([write, renewal], [const { Ok(MigrationAnswer::NotForwarded) }; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_is_held_to_the_end_has_a_known_outcome() {
+    let (world, consul) = start(503).await;
+    begin(&world).await;
+    let (method, path) = ("PUT".into(), SLOW.into());
+    let call = HttpCall { method, path, query: "".into(), body: "".into(), effect: Effect::Write };
+    let (token, began) = (SecretToken::new("caller"), Instant::now());
+    let answer = world.servers["dc2"][0]
+        .service
+        .migrate(Some("dc1"), &token, MigrationRequest::Forward(call.into()))
+        .await;
+    assert!(matches!(answer, Ok(MigrationAnswer::Forwarded(HttpReply { status: 503, .. }))), "{answer:?}");
+    assert!(consul.1.lock().len() == 19 && began.elapsed() > HELD_WRITE_TIMEOUT + SEND_TIMEOUT / 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn finish_does_not_begin_during_a_restore() {
+    let (world, _) = start(200).await;
+    let chunk = Command::RestoreChunk { id: "r".into(), at: 0, data: "".into() };
+    world.dc1(0).consensus.propose(chunk).await.unwrap();
+    let begun = ask(&world.dc1(1).service, MigrationRequest::Finish { allow_loss: false }).await;
+    assert_eq!(begun, Err(RequestError::Refused(RESTORING.into())));
+    world.dc1(0).consensus.propose(Command::RestoreAbort).await.unwrap();
+    begin(&world).await;
 }
