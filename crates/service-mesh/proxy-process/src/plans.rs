@@ -170,6 +170,11 @@ impl Plans {
         )
     }
 
+    /// Makes [`Self::take_unsaved`] return the resources again, after they could not be saved.
+    pub(crate) fn mark_unsaved(&self) {
+        self.state().is_unsaved = true;
+    }
+
     /// Whether a previous process still serves, which the next configuration would replace.
     pub fn is_replacing(&self) -> bool {
         !self.alone.is_triggered()

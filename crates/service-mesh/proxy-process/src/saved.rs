@@ -21,6 +21,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(250);
 /// The time after which a change of endpoints alone is saved.
 const ENDPOINTS_INTERVAL: Duration = Duration::from_secs(30);
+/// The time after which a failed save is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Saved(File);
 
@@ -78,13 +80,15 @@ impl Saved {
         }
         let mut last_failure = None;
         loop {
-            if let Err(error) = self.save(plans).await
+            let saved = self.save(plans).await;
+            if let Err(error) = &saved
                 && last_failure.replace(error.kind()) != Some(error.kind())
             {
                 tracing::warn!(%error, "cannot save the configuration, so a restart needs the servers");
             }
             sleep(PAUSE).await;
-            let _endpoints_are_due = timeout(ENDPOINTS_INTERVAL, plans.changed.notified()).await;
+            let interval = if saved.is_ok() { ENDPOINTS_INTERVAL } else { RETRY_INTERVAL };
+            let _due_anyway = timeout(interval, plans.changed.notified()).await;
         }
     }
 
@@ -111,11 +115,12 @@ impl Saved {
         }
     }
 
-    /// Saves the current configuration if it has changed. One without a certificate removes the file, and so does a failure.
+    /// Saves the current configuration if it has changed. One without a certificate removes the file, and so does a failure, which leaves it unsaved.
     async fn save(&self, plans: &Plans) -> io::Result<()> {
         let Some(resources) = plans.take_unsaved() else { return Ok(()) };
         let (file, content) = (self.0.clone(), Content::new(resources, now()));
-        tokio::task::spawn_blocking(move || file.write(content)).await?
+        let written = tokio::task::spawn_blocking(move || file.write(content)).await?;
+        written.inspect_err(|_| plans.mark_unsaved())
     }
 }
 
@@ -127,5 +132,46 @@ async fn has_leader(agent: &Agent) -> bool {
         Ok(body) => body.trim_ascii() != b"\"\"",
         Err(ClientError::Status { status, .. }) => status < 500,
         Err(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Startup, hot_restart::Inherited};
+    use proxy::{Context, Proxy};
+    use runtime::{RngSeed, Shutdown, Tasks};
+    use std::{fs, sync::Arc};
+
+    #[tokio::test]
+    async fn a_failed_save_is_repeated_without_a_change() {
+        let proxy = Proxy::new(Context {
+            tasks: Tasks::new(Shutdown::new()),
+            workers: tokio::runtime::Handle::current(),
+            clock: Arc::new(SystemClock),
+            seed: RngSeed::from_os(),
+            network: Arc::new(Inherited::default()),
+            hostname: "host".into(),
+            environment: Arc::new(|_: &str| None),
+            limits: Default::default(),
+            observer: None,
+        });
+        let (plans, state) =
+            (Plans::new(proxy, Startup::Retry, Vec::new()).await, tempfile::tempdir().unwrap());
+        let saved = Saved(File::open(state.path(), "web", 0).unwrap());
+        saved.0.write(Some(Content { expires: 100, saved: 0, resources: Vec::new() })).unwrap();
+        let path = fs::read_dir(state.path().join("proxies")).unwrap().next().unwrap().unwrap().path();
+        let aside = state.path().join("aside");
+        fs::rename(&path, &aside).unwrap();
+        fs::create_dir(&path).unwrap();
+
+        let cluster = serde_json::from_str(r#"{ "Cluster": { "name": "c" } }"#).unwrap();
+        plans.replace(&[cluster], BTreeSet::new()).await.unwrap();
+        saved.save(&plans).await.unwrap_err();
+        fs::remove_dir(&path).unwrap();
+        fs::rename(&aside, &path).unwrap();
+        saved.save(&plans).await.unwrap();
+        assert!(!path.exists(), "a configuration without a certificate removes the outdated file");
+        assert!(plans.take_unsaved().is_none());
     }
 }
