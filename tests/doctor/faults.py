@@ -426,6 +426,44 @@ def external_check_without_checker(w: World, _: Random) -> Steps:
     w.api("s1", "PUT", "catalog/deregister", {"Node": "database"})
 
 
+def reported_pods(w: World, rng: Random, field: str, kind: str) -> Steps:
+    """Plays a Kubernetes controller, whose next report goes to another server."""
+    node = {"Node": "worker-virtual", "Address": "127.0.5.2", "NodeMeta": {"k8s-cluster-id": kind}}
+    w.api("s1", "PUT", "catalog/register", node)
+    wait_for("silent controller", lambda: f"cluster {kind}" in str(w.doctor("c1")["Unknown"]))
+    first, second = rng.sample(SERVERS, 2)
+    clean = {"Cluster": kind, "Release": "consul/consul"}
+    audit = clean | {field: {"Count": 1, "Pods": [{"Pod": "shop/web-0", "Namespace": "default", "Message": "Recreate it."}]}}
+    with repeating(lambda: w.api(first, "PUT", "operator/doctor/pods", audit), 1):
+        yield Expected(kind, ["Pod shop/web-0", "Recreate it."], status="warning")
+        for name, rules in [("services", 'node_prefix "" { policy = "read" }'), ("nodes", 'service_prefix "" { policy = "read" }')]:
+            policy = w.api("s1", "PUT", "acl/policy", {"Name": f"{kind}-without-{name}", "Rules": f'operator = "read"\n{rules}'})
+            token = w.api("s1", "PUT", "acl/token", {"Policies": [{"ID": policy["ID"]}]})["SecretID"]
+            report = wait_for("report", lambda token=token: w.doctor(first, token))  # type: ignore[misc]
+            assert "web-0" not in str(report) and report["Status"] == "unknown", report
+            try:
+                w.api(first, "PUT", "operator/doctor/pods", clean, token)
+            except AssertionError as refusal:
+                assert "mesh:write" in str(refusal), refusal
+            else:
+                raise AssertionError("a reader has replaced the report")
+    w.api(second, "PUT", "operator/doctor/pods", clean)
+    wait_for("younger report", lambda: w.doctor("c1")["Status"] == "passing")
+    w.api("s1", "PUT", "catalog/deregister", {"Node": node["Node"]})
+    # Later faults restart servers, which must not uncover the older report.
+    w.api(first, "PUT", "operator/doctor/pods", clean)
+
+
+@fault
+def pod_without_login(w: World, rng: Random) -> Steps:
+    return reported_pods(w, rng, "Stale", "pod-stale")
+
+
+@fault
+def pod_without_sidecar(w: World, rng: Random) -> Steps:
+    return reported_pods(w, rng, "Other", "pod-problem")
+
+
 @fault
 def caller_above_its_limit(w: World, _: Random) -> Steps:
     token = w.api("s1", "PUT", "acl/token", {})["SecretID"]

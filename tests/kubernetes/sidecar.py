@@ -446,6 +446,43 @@ def outage(pod: Pod) -> Json:
     return state(pod)["outage"]
 
 
+def check_stale_configuration(d: Deployment) -> None:
+    """A sidecar says why it does not follow its configuration, keeps serving, and notices the repair."""
+    pod = Pod(d, "ledger", 25, lifecycle={"native": True})
+    pod.register()
+    pod.start_sidecar()
+    wait_for("the sidecar is ready", lambda: pod.status() == "200")
+
+    def reports(cause: str, words: str, seconds: int = 0) -> None:
+        def is_reported() -> bool:
+            found = outage(pod)
+            return bool(found) and found["cause"] == cause and words in found["error"] and found["seconds"] >= seconds
+
+        wait_for(f"the sidecar reports {cause}", is_reported)
+        public = json.loads(d.run(f"curl -fsS {pod.ip}:21000/praetor/state"))["outage"]
+        assert (public["cause"], public["error"], pod.status()) == (cause, None, "200"), public
+
+    def recovers() -> None:
+        wait_for("the sidecar follows again", lambda: outage(pod) is None)
+
+    pod.register(Upstreams=[{"DestinationName": "api", "LocalBindPort": 20600}])
+    reports("rejected", "")
+    pod.register()
+    recovers()
+    http(d, "catalog/deregister", {"Node": "node-virtual", "ServiceID": "ledger-sidecar-proxy"})
+    reports("unregistered", "shows no proxy")
+    pod.register()
+    recovers()
+    (d.dir / "ledger.jwt").write_bytes(jwt(d, "stranger"))
+    d.run(f"praetor acl token delete -accessor-id {pod.tokens()[0]}", ADMIN)
+    pod.register(Config={"protocol": "tcp"})
+    reports("login-refused", "logging in")
+    (d.dir / "ledger.jwt").write_bytes(jwt(d, "web"))
+    reports("denied", "service:write", seconds=2)
+    pod.terminate()
+    assert pod.exit_status() == 0
+
+
 def check_gateways(d: Deployment) -> None:
     kinds = ["mesh", "ingress", "terminating", "api"]
     pods = [
@@ -634,6 +671,7 @@ def main(d: Deployment) -> None:
     # Run these checks while web and api are detecting that their server is gone.
     check_redirection_after_failures(d)
     check_gateways(d)
+    check_stale_configuration(d)
     check_replaced_ca(d)
     db, client = start_built_in_proxies(d)
     idle = check_namespace(d)

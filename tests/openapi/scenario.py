@@ -200,6 +200,8 @@ def operate(api: Api) -> None:
     api("agent_maintenance", query={"enable": "false"})
     api("agent_reload")
     api("operator_set_autopilot", api("operator_get_autopilot"))
+    stale = {"Count": 1, "Pods": [{"Pod": "shop/web-0", "Namespace": "default", "Message": "Recreate it."}]}
+    api("operator_report_pods", {"Cluster": "lab", "Release": "consul/consul", "Stale": stale})
     [old] = api("operator_list_keys")[0]["Keys"]
     new = {"Key": base64.b64encode(bytes(range(32))).decode()}
     api("operator_install_key", new)

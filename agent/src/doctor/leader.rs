@@ -3,11 +3,11 @@
 use super::{own::has_leader, state::Found};
 use crate::{agent::Agent, autopilot, server::Server};
 use catalog::Store;
-use diagnosis::{Finding, Kind, span};
+use diagnosis::{Finding, Kind, pods::CLUSTER_META, span};
 use std::collections::BTreeSet;
 use tokio::time::timeout;
 use types::{
-    Tenancy,
+    Str, Tenancy,
     external::{ExternalQuery, ExternalRows},
     member::MemberStatus,
     peering::{PeeringAnswer, PeeringOp, PeeringRequest, PeeringState},
@@ -38,17 +38,40 @@ fn partitions(store: &Store) -> Vec<std::sync::Arc<types::record::Partition>> {
 }
 
 /// Runs a scan of the catalog beside the runtime's workers, which a simulated agent cannot.
-async fn scan(agent: &Agent, subject: &str, find: fn(&Store) -> Vec<Finding>, found: &mut Found) {
-    let Some(server) = leading(agent) else { return };
+async fn scanned<T: Send + 'static>(
+    agent: &Agent,
+    subject: &str,
+    find: fn(&Store) -> Vec<T>,
+    found: &mut Found,
+) -> Vec<T> {
+    let Some(server) = leading(agent) else { return Vec::new() };
     let store = Store::clone(&server.hub.load());
     let scanned = match agent.base.world.control {
         Some(_) => tokio::task::spawn_blocking(move || find(&store)).await,
         None => Ok(find(&store)),
     };
-    match scanned {
-        Ok(findings) => found.findings.extend(findings),
-        Err(error) => found.unknown.push((subject.to_owned(), error.to_string())),
-    }
+    scanned.map_err(|error| found.unknown.push((subject.to_owned(), error.to_string()))).unwrap_or_default()
+}
+
+async fn scan(agent: &Agent, subject: &str, find: fn(&Store) -> Vec<Finding>, found: &mut Found) {
+    let findings = scanned(agent, subject, find, found).await;
+    found.findings.extend(findings);
+}
+
+/// The partition and ID of each Kubernetes cluster that has nodes in the catalog. This visits every node.
+pub(super) async fn kubernetes_clusters(agent: &Agent, found: &mut Found) -> Vec<(Str, Str)> {
+    let find = |store: &Store| {
+        let mut clusters = BTreeSet::new();
+        for partition in partitions(store) {
+            let tenancy = Tenancy::new(&partition.name, "");
+            let query = Query::Nodes { tenancy: tenancy.clone(), peer: types::PeerName::default() };
+            let QueryResult::Nodes(nodes) = read(store, &query) else { continue };
+            let ids = nodes.iter().filter_map(|node| node.meta.as_ref()?.get(CLUSTER_META));
+            clusters.extend(ids.map(|id| (Str::new(tenancy.partition()), id.clone())));
+        }
+        Vec::from_iter(clusters)
+    };
+    scanned(agent, "Kubernetes clusters", find, found).await
 }
 
 pub(super) async fn add_findings(agent: &Agent, found: &mut Found) {

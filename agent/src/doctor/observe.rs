@@ -102,6 +102,7 @@ async fn make(agent: &Agent) -> Observation {
     found.findings.retain(|one| one.kind != Kind::ProxyStale || one.age_s > 0);
     found.findings.extend(dns);
     leader::add_unchecked(agent, &mut found).await;
+    let clusters = leader::kubernetes_clusters(agent, &mut found).await;
     if agent.gossip.members.all().iter().any(is_older) {
         found.unknown.push(("agents older than 0.4.0".to_owned(), "they report nothing".to_owned()));
     }
@@ -123,6 +124,8 @@ async fn make(agent: &Agent) -> Observation {
         probes,
         reaches: members::reached(agent),
         findings: found.findings,
+        audits: agent.doctor.audits(),
+        clusters,
         totals: Vec::new(),
         unknown: found.unknown,
     }
@@ -180,7 +183,7 @@ fn restrict(agent: &Agent, mut seen: Observation, reader: &Caller) -> Observatio
     };
     let (visible, hidden): (Vec<_>, Vec<_>) =
         std::mem::take(&mut seen.findings).into_iter().partition(is_visible);
-    if !hidden.is_empty() {
+    if restrict_pods(&mut seen, reader) || !hidden.is_empty() {
         let needs = "the token lacks operator:read, peering:read, or node:read or service:read for them";
         seen.unknown.push(("some findings".to_owned(), needs.to_owned()));
     }
@@ -194,6 +197,22 @@ fn restrict(agent: &Agent, mut seen: Observation, reader: &Caller) -> Observatio
         (seen.agents, seen.backup_age_s, seen.reaches) = (0, None, Vec::new());
     }
     seen
+}
+
+/// A cluster needs `operator:read` and all nodes of its partition, and a pod all services of its namespace. Returns whether any was removed.
+fn restrict_pods(seen: &mut Observation, reader: &Caller) -> bool {
+    let reads_all =
+        |resource, tenancy: &Tenancy| reader.rights.allows_prefix(resource, Level::Read, tenancy, "");
+    let reads =
+        |partition: &str| is_operator(reader) && reads_all(Resource::Node, &Tenancy::new(partition, ""));
+    let before = seen.audits.len() + seen.clusters.len();
+    seen.audits.retain(|held| reads(&held.partition));
+    seen.clusters.retain(|(partition, _)| reads(partition));
+    let mut has_hidden = seen.audits.len() + seen.clusters.len() < before;
+    for held in &mut seen.audits {
+        has_hidden |= held.restrict(|tenancy| reads_all(Resource::Service, tenancy));
+    }
+    has_hidden
 }
 
 impl rpc::Observer for Agent {

@@ -1,7 +1,7 @@
 //! What the doctor remembers between examinations.
 
 use authority::CertificateAuthority;
-use diagnosis::{Finding, Observation, Tracker};
+use diagnosis::{Finding, Observation, Tracker, pods};
 use parking_lot::Mutex;
 use rpc::Datacenters;
 use std::{
@@ -42,6 +42,8 @@ pub(crate) struct Doctor {
     pub(super) public: Mutex<Vec<Finding>>,
     /// The registered proxies that have been connected.
     pub(super) proxies: Mutex<BTreeSet<(Tenancy, Str)>>,
+    /// What the controllers of Kubernetes releases have reported.
+    audits: Mutex<pods::Audits>,
     /// Asks the task that makes observations for a new one.
     pub(super) wanted: Arc<Notify>,
     /// The last observation, which concurrent examinations share.
@@ -64,9 +66,23 @@ impl Doctor {
             host: Mutex::default(),
             public: Mutex::default(),
             proxies: Mutex::default(),
+            audits: Mutex::default(),
             wanted: Arc::default(),
             observed: watch::Sender::default(),
         }
+    }
+
+    /// Returns false if there is no room for the audit.
+    pub(crate) fn note_pods(&self, partition: &str, audit: pods::Audit) -> bool {
+        self.audits.lock().insert(partition, audit, self.uptime_ms())
+    }
+
+    pub(super) fn audits(&self) -> Vec<pods::Held> {
+        self.audits.lock().current(self.uptime_ms())
+    }
+
+    fn uptime_ms(&self) -> u64 {
+        self.started.elapsed().as_millis().try_into().unwrap_or(u64::MAX)
     }
 
     pub(super) fn uptime_s(&self) -> u64 {

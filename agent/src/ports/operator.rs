@@ -63,6 +63,16 @@ impl OperatorPort for Agent {
         Box::pin(async move { Self::examine(self, &token).await })
     }
 
+    fn note_pods(&self, partition: &str, audit: http_api::port::PodAudit) -> Result<(), &'static str> {
+        if self.server.is_none() {
+            return Err("only a server accepts reports of pods, because no examination asks a client agent");
+        }
+        self.doctor
+            .note_pods(partition, audit)
+            .then_some(())
+            .ok_or("too many Kubernetes releases report to this server")
+    }
+
     fn raft_leader(&self, datacenter: Option<&str>) -> PortFuture<'_, Str> {
         let dc = datacenter.map(Str::new);
         Box::pin(async move {
@@ -88,6 +98,16 @@ impl OperatorPort for Agent {
                 .map(|a| Str::from(a.to_string()))
                 .collect())
         })
+    }
+
+    fn raft_voters(&self) -> Option<Vec<Str>> {
+        Some(
+            self.raft()?
+                .membership()
+                .voters()
+                .map(|server| Str::from(server.peer.addr.to_string()))
+                .collect(),
+        )
     }
 
     fn raft_configuration(

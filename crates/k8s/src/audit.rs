@@ -5,7 +5,7 @@ use crate::{
     component::Context,
     exchange,
     pages::Pages,
-    registration::{Refused, events},
+    registration::{Refused, cluster_id, events},
 };
 use anyhow::{Context as _, Result};
 use arc_swap::ArcSwapOption;
@@ -32,10 +32,11 @@ use kube::{
 };
 use rand::seq::SliceRandom as _;
 use runtime::{SystemClock, WallClock as _};
+use serde_json::Value;
 use std::{collections::BTreeSet, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     net::TcpStream,
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{Instant, sleep, timeout},
 };
 
@@ -52,6 +53,10 @@ const SIDECARS_TIMEOUT: Duration = Duration::from_secs(90);
 const STATE_BYTES_MAX: usize = 64 << 10;
 /// How long the first audit waits for the registration controller to report the pods that it cannot register.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
+/// How often the last audit is reported to a server, which keeps it for a minute, and only in memory.
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
+/// The age at which an audit is no longer reported. The next one takes at most the pause and the two timeouts, unless it fails.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(280);
 
 /// The metrics of the last audit. `None` on replicas other than the leader.
 pub(crate) type Metrics = Arc<ArcSwapOption<String>>;
@@ -68,7 +73,9 @@ impl Drop for ClearOnDrop<'_> {
 pub(crate) async fn run(context: &Context, metrics: &Metrics, refused: &Refused) -> Result<()> {
     let (_clear, started) = (ClearOnDrop(metrics), Instant::now());
     let (notices, queued) = mpsc::channel(EVENTS_MAX);
+    let latest = watch::Sender::new(None);
     let audits = async {
+        let cluster = cluster_id(context).await;
         let mut posted = Posted::default();
         let _unknown =
             timeout(REGISTRATION_WAIT, refused.subscribe().wait_for(Option::is_some)).await.is_err();
@@ -76,6 +83,7 @@ pub(crate) async fn run(context: &Context, metrics: &Metrics, refused: &Refused)
             match pass(context, refused, SIDECARS_TIMEOUT).await {
                 Ok(audit) => {
                     metrics.store(Some(Arc::new(audit.metrics(SystemClock.unix_ms() / 1000))));
+                    latest.send_replace(Some((Instant::now(), audit.report(&cluster, &context.install))));
                     for notice in posted.due(&audit, started.elapsed(), notices.capacity()) {
                         let _closed = notices.try_send(notice);
                     }
@@ -85,7 +93,27 @@ pub(crate) async fn run(context: &Context, metrics: &Metrics, refused: &Refused)
             sleep(INTERVAL).await;
         }
     };
-    tokio::join!(audits, events::run(context, queued)).0
+    tokio::join!(audits, events::run(context, queued), report(context, latest.subscribe())).0
+}
+
+/// Keeps the servers supplied with the latest audit for `praetor doctor`, for as long as that is current.
+async fn report(context: &Context, mut latest: watch::Receiver<Option<(Instant, Value)>>) {
+    let mut is_failing = false;
+    loop {
+        let _repeated = timeout(REPORT_INTERVAL, latest.changed()).await;
+        let current = latest.borrow_and_update().clone().filter(|(made, _)| made.elapsed() < REPORT_AGE_MAX);
+        let Some((_, report)) = current else { continue };
+        let sent = context.consul.put("/v1/operator/doctor/pods", &[], &report).await;
+        if let Err(error) = &sent
+            && !is_failing
+        {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "cannot report the pods' problems to `praetor doctor`"
+            );
+        }
+        is_failing = sent.is_err();
+    }
 }
 
 async fn pass(context: &Context, refused: &Refused, sidecars_timeout: Duration) -> Result<Audit> {
@@ -141,10 +169,17 @@ async fn check_pods(
             for finding in services.bypassed_ports(pod).iter().filter(|f| f.severity == Severity::Error) {
                 audit.add(&id, Reason::PortsOutdated, finding);
             }
+            let outdated = diagnoser.outdated_settings(pod);
+            if let Some(finding) = &outdated {
+                audit.add_outdated_settings(&id, finding);
+            }
             let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()?.parse().ok());
             let Some(ip) = ip.filter(|_| pods::is_ready(pod)) else { continue };
             ready.extend(sidecars::settings(pod).filter_map(|settings| {
-                Some((Sidecar::new(pod, &settings), SocketAddr::new(ip, settings.ready_port?)))
+                Some((
+                    Sidecar::new(pod, &settings, outdated.as_ref()),
+                    SocketAddr::new(ip, settings.ready_port?),
+                ))
             }));
         }
     }
@@ -168,10 +203,7 @@ async fn query_sidecars(
         let Ok(Ok(state)) = response else { continue };
         audit.unreachable -= 1;
         for (reason, finding) in sidecar.problems(state.as_ref(), ca) {
-            // Ignore brief outages, which are normal during a server restart.
-            if reason != Reason::Disconnected || finding.severity == Severity::Error {
-                audit.add(&sidecar.pod, reason, &finding);
-            }
+            audit.add(&sidecar.pod, reason, &finding);
         }
     }
 }

@@ -13,6 +13,7 @@ mod pod;
 mod probes;
 mod redirect;
 mod registration;
+mod replies;
 mod xds;
 
 use crate::component::terminated;
@@ -49,10 +50,12 @@ struct Sidecar {
     stopping: Shutdown,
     /// Triggers an early check of the token and the registration.
     recheck: Notify,
-    /// Failures to open the xDS stream.
+    /// Failures of the xDS stream.
     xds_failures: Failures,
     /// Failures of the token and registration checks.
     api_failures: Failures,
+    /// The proxy's rejections of its configuration.
+    rejections: Failures,
 }
 
 /// `connect-init`: waits for the pod's registration, then redirects its traffic.
@@ -97,6 +100,7 @@ pub(crate) async fn run() -> Result<()> {
         recheck: Notify::new(),
         xds_failures: Failures::default(),
         api_failures: Failures::default(),
+        rejections: Failures::default(),
     });
     let outcome = tokio::select! {
         outcome = supervise(&sidecar) => outcome,

@@ -2,7 +2,7 @@
 
 mod certificate;
 mod cluster;
-mod disks;
+mod datacenter;
 mod issue;
 mod lookup;
 mod review;
@@ -32,7 +32,7 @@ struct State {
     tls: ArcSwapOption<rustls::ServerConfig>,
     metrics: Metrics,
     refused: Refused,
-    disks: disks::Disks,
+    datacenter: datacenter::Datacenter,
 }
 
 impl State {
@@ -60,7 +60,7 @@ pub(crate) async fn run(context: &Context, metrics: Metrics, refused: Refused) -
         tls: ArcSwapOption::empty(),
         metrics,
         refused,
-        disks: disks::Disks::new(context.consul.clone()),
+        datacenter: datacenter::Datacenter::new(context.consul.clone()),
     });
     let address = server::start(&state, &context.tasks).await?;
     tokio::try_join!(

@@ -1,6 +1,6 @@
 //! Combines the observations of one datacenter.
 
-use crate::{Examined, Finding, Kind, Observation, Unknown, reachability, span};
+use crate::{Examined, Finding, Kind, Observation, Unknown, pods, reachability, span};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
@@ -57,6 +57,7 @@ impl Datacenter {
     pub(crate) fn unknown(&self) -> Vec<Unknown> {
         let all = self.observations();
         let mut unknown = BTreeSet::from_iter(all.iter().flat_map(|one| one.unknown.iter().cloned()));
+        unknown.extend(pods::unknown(&all));
         let down = reachability::down(&all);
         let mut errors = BTreeSet::from_iter(
             self.answers.iter().filter_map(|one| one.result.as_ref().err().map(String::as_str)),
@@ -136,6 +137,7 @@ impl Datacenter {
             one.is_critical = outage_s.is_some();
         }
         found.retain(|one| one.kind != Kind::ServerLagging || !down.contains(&one.node));
+        found.extend(pods::findings(&all));
         found.extend(self.old_backup());
         found
             .iter_mut()

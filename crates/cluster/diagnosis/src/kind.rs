@@ -218,6 +218,14 @@ kinds! {
         "A proxy does not follow its configuration."
         "It misses new instances, intentions and certificates."
         "Read the proxy's log. If its token was deleted or has expired, restart it with another.";
+    PodStale "pod-stale" Warning 0
+        "The proxy of a Kubernetes pod does not follow its configuration."
+        "It keeps serving, but misses changes of intentions, instances and certificates."
+        "Apply the remedy in the evidence. `praetor k8s status` lists all such pods.";
+    PodProblem "pod-problem" Warning 0
+        "A Kubernetes pod is outside the mesh or out of date."
+        "Its calls may fail or bypass the mesh, now or after the next change of its release."
+        "Apply the remedy in the evidence. `praetor k8s status` lists all such pods.";
     BelowMinimum "below-minimum" Critical 0
         "A service is below its minimum of healthy instances."
         "DNS and prepared queries return instances with failing checks."

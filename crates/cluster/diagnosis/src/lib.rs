@@ -10,6 +10,7 @@ mod kind;
 mod observation;
 #[cfg(test)]
 mod page;
+pub mod pods;
 mod reachability;
 mod report;
 pub mod tag;

@@ -1,6 +1,6 @@
 //! What one agent knows. It travels as JSON, so that releases can add fields.
 
-use crate::{Kind, Severity};
+use crate::{Kind, Severity, pods};
 use serde::{Deserialize, Serialize};
 use std::{cmp::Reverse, collections::BTreeMap};
 use types::{Str, Tenancy};
@@ -135,6 +135,10 @@ pub struct Observation {
     pub reaches: Vec<Str>,
     /// What its own state shows.
     pub findings: Vec<Finding>,
+    /// What the controllers of Kubernetes releases have reported to it.
+    pub audits: Vec<pods::Held>,
+    /// The partition and ID of each Kubernetes cluster that has nodes in the catalog. Only the leader lists them.
+    pub clusters: Vec<(Str, Str)>,
     /// The number of findings of each kind about its datacenter, where not all are listed.
     pub totals: Vec<(Kind, usize)>,
     /// What it could not examine, or the reader may not see: the subject and the reason.
@@ -144,6 +148,7 @@ pub struct Observation {
 impl Observation {
     /// Keeps the most severe findings of each kind, and counts the others, so that a wide failure does not make the observation large.
     pub fn shorten(&mut self) {
+        pods::shorten(&mut self.audits, LISTED_MAX);
         self.findings.sort_by_cached_key(|one| (Reverse(one.severity()), one.identity()));
         let mut counts = BTreeMap::<Kind, (usize, usize)>::new();
         self.findings.retain(|one| {

@@ -224,3 +224,47 @@ fn a_tag_is_small_and_steady_and_keeps_its_service() {
     let newer = Vec::from_iter(tag::decode(r#"[["later", "", "", "x", 0]]"#, "n", ""));
     assert_eq!((newer[0].kind, tag::decode("{", "n", "").count()), (Kind::Other, 0));
 }
+
+#[test]
+fn only_the_youngest_audit_of_a_cluster_counts_and_an_expired_one_is_unknown() {
+    let audit = |count: usize| {
+        let pod = |n| pods::Pod {
+            pod: format!("shop/web-{n}"),
+            message: "No\nTLS.".to_owned(),
+            ..Default::default()
+        };
+        let stale = pods::Pods { count, pods: (0..count).map(pod).collect() };
+        pods::Audit { cluster: "c".to_owned(), stale, ..Default::default() }
+    };
+    let mut servers = <[pods::Audits; 2]>::default();
+    let at = |servers: &mut [pods::Audits; 2], now_ms| {
+        let mut all = healthy();
+        all[0].clusters = vec![("default".into(), "c".into())];
+        for (seen, held) in all.iter_mut().zip(servers) {
+            seen.audits = held.current(now_ms);
+        }
+        report(all)
+    };
+    assert_eq!(at(&mut servers, 0).status, Status::Unknown);
+    assert!(servers[1].insert("default", audit(25), 0));
+    let found = at(&mut servers, 1000).findings.remove(0);
+    assert_eq!((found.kind.as_str(), found.count), ("pod-stale", 25));
+    assert_eq!(found.occurrences[0].evidence, "Pod shop/web-0: No TLS.");
+    assert!(servers[0].insert("default", audit(0), 15_000));
+    assert_eq!(at(&mut servers, 16_000).status, Status::Passing);
+    assert!(servers[1].insert("default", audit(1), 30_000));
+    assert_eq!(at(&mut servers, 31_000).status, Status::Warning);
+    let expired = at(&mut servers, 90_000);
+    assert!(
+        expired.findings.is_empty() && expired.unknown[0].subject.starts_with("the pods of "),
+        "{expired:?}"
+    );
+}
+
+#[test]
+fn a_server_holds_a_bounded_number_of_audits() {
+    let mut held = pods::Audits::default();
+    let audit = |n: usize| pods::Audit { release: n.to_string(), ..Default::default() };
+    assert_eq!((0..300).filter(|n| held.insert("default", audit(*n), 0)).count(), 256);
+    assert!(held.insert("default", audit(0), 1) && held.insert("default", audit(299), 60_000));
+}

@@ -12,6 +12,8 @@ operations:
     id: operator_peers
     summary: List the addresses of the Raft peers
     scope: [dc]
+    params:
+      voters: flag | Lists only the voters, as this server knows them. Only a server answers, and only without `dc`. Not in Consul.
     responses:
       "200": string[] | Each `host:port`.
   GET /v1/operator/raft/configuration:
@@ -166,6 +168,15 @@ operations:
       skip-config: flag | Do not check the config entries, which is the costliest part.
     responses:
       "200": DoctorReport | The findings, whatever their severity.
+  PUT /v1/operator/doctor/pods:
+    id: operator_report_pods
+    summary: Report the problems of a Kubernetes release's pods
+    about: Not in Consul. The release's controller calls it on any server, which shows the report in `doctor` for a minute. A server keeps the reports of 256 releases.
+    acl: mesh:write
+    scope: [partition]
+    body: PodAudit
+    responses:
+      "200": boolean | Always true.
   GET /v1/operator/migration:
     id: operator_migration
     summary: Read who owns the data during a migration from Consul
@@ -393,6 +404,25 @@ objects:
       Findings!: DoctorFinding[] | One for each kind and datacenter.
       Unknown!: DoctorUnknown[] | What could not be examined.
       Datacenters!: DoctorDatacenter[] | The datacenters that were asked.
+  PodAudit:
+    about: The result of a controller's last check of its pods.
+    fields:
+      Cluster: string | The `k8s-cluster-id` in the metadata of the cluster's nodes.
+      Release: string | The Helm release, as `namespace/name`.
+      Stale: AuditedPods | The pods whose proxy does not follow its configuration.
+      Other: AuditedPods | The pods with another problem.
+      Unreachable: uint64 | The number of sidecars that did not answer.
+  AuditedPods:
+    about: The pods with one kind of problem.
+    fields:
+      Count: uint64 | How many there are.
+      Pods: AuditedPod[] | Some of them. The first 10 are kept.
+  AuditedPod:
+    about: A pod with a problem.
+    fields:
+      Pod: string | Its Kubernetes namespace and name.
+      Namespace: string | Its Consul namespace. A reader needs `service:read` on all of it.
+      Message: string | The problem and its remedy. The first 600 characters are kept.
   DoctorFinding:
     about: The problems of one kind in one datacenter.
     fields:

@@ -313,6 +313,7 @@ pub(crate) const TABLE: &[Route] = routes! {
     OPERATOR  "/v1/operator/autopilot/health" => Get THERE wait(operator::autopilot_health);
     OPERATOR  "/v1/operator/autopilot/state" => Get THERE wait(operator::autopilot_state);
     OPERATOR  "/v1/operator/doctor" => Get THERE wait(doctor::report);
+    AGENT     "/v1/operator/doctor/pods" => Put ITEMS wait(doctor::note_pods);
     OPERATOR  "/v1/operator/external-checks" => Get THERE wait(external_checks::list), Delete THERE wait(external_checks::release);
     OPERATOR  "/v1/operator/federation" => Get THERE wait(federation::view);
     OPERATOR  "/v1/operator/federation/primary" => Put THERE wait(federation::accept_primary);

@@ -4,6 +4,7 @@
 //! over plain values. [`AgentPort`] is all of them together.
 
 use bytes::Bytes;
+pub use diagnosis::pods::Audit as PodAudit;
 pub use rpc::message::{KeyringOp, KeyringPool};
 use runtime::BoxFuture;
 use serde_json::Value;
@@ -257,10 +258,17 @@ pub trait OperatorPort: Send + Sync + 'static {
     ) -> PortFuture<'_, Vec<rpc::message::ServerTop>>;
     /// Collects what this agent and all servers observe, as far as `token` may read it.
     fn examine(&self, token: SecretToken) -> PortFuture<'_, Examination>;
+    /// Keeps what the controller of a Kubernetes release in `partition` reports about its pods, for later examinations.
+    ///
+    /// # Errors
+    /// This agent cannot keep it, for the reason given.
+    fn note_pods(&self, partition: &str, audit: PodAudit) -> Result<(), &'static str>;
     /// `ip:port` of the leader, `""` when there is none.
     fn raft_leader(&self, datacenter: Option<&str>) -> PortFuture<'_, Str>;
     /// `ip:port` of each server of the Raft configuration.
     fn raft_peers(&self, datacenter: Option<&str>) -> PortFuture<'_, Vec<Str>>;
+    /// `ip:port` of each voter, as this server has stored them. `None` on a client agent.
+    fn raft_voters(&self) -> Option<Vec<Str>>;
     /// The Raft configuration.
     fn raft_configuration(
         &self,

@@ -1,8 +1,10 @@
 //! Diagnoses the state of a Helm release, and explains why a pod is not in the mesh.
 
 pub mod audit;
+pub mod datacenter;
 pub mod disks;
 mod documents;
+mod drift;
 pub mod envoy;
 mod fields;
 pub mod manifests;

@@ -111,6 +111,11 @@ impl Injector {
         })
     }
 
+    /// How a new sidecar or API gateway logs in.
+    pub(crate) fn login(&self) -> Option<crate::install::Login> {
+        identity::login(self)
+    }
+
     /// Whether the injector checks that a pod's ServiceAccount can log in as its service. If so, the caller must set
     /// [`Target::account_service_name`].
     pub fn checks_accounts(&self) -> bool {

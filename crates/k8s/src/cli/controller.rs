@@ -1,4 +1,4 @@
-//! Queries the controller for rejected pods and server disk problems, for `status`.
+//! Queries the controller for rejected pods and the problems of the datacenter, for `status`.
 
 use super::{
     admin::Admin,
@@ -7,11 +7,12 @@ use super::{
 use futures_util::{StreamExt as _, future::ready, stream::FuturesUnordered};
 use http::Method;
 use k8s_core::{
-    diagnosis::{audit::REFUSED_PATH, disks, pods},
+    diagnosis::{audit::REFUSED_PATH, datacenter, disks, pods},
     install::Install,
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 
 /// The port of the controller's probes and metrics.
@@ -27,8 +28,13 @@ pub(super) async fn disk_problems(cluster: &Cluster, install: &Install) -> Optio
     read(cluster, install, disks::PATH).await
 }
 
+/// Returns the findings of `praetor doctor`. `None` if no replica can ask the servers.
+pub(super) async fn datacenter(cluster: &Cluster, install: &Install) -> Option<datacenter::Summary> {
+    read(cluster, install, datacenter::PATH).await
+}
+
 /// Requests `path` from all ready replicas, and returns the first successful response.
-async fn read(cluster: &Cluster, install: &Install, path: &str) -> Option<BTreeSet<String>> {
+async fn read<T: DeserializeOwned>(cluster: &Cluster, install: &Install, path: &str) -> Option<T> {
     let selector =
         ListParams::default().labels(&format!("component=connect-injector,release={}", install.release));
     let replicas: Vec<Pod> = cluster.list(PODS, Some(&install.namespace), selector).await.ok()?;

@@ -10,7 +10,9 @@ use futures_util::{StreamExt as _, stream};
 use http::Method;
 use k8s_core::{
     diagnosis::{
-        Finding, pods, release,
+        Finding,
+        pods::{self, Diagnoser},
+        release,
         sidecars::{self, Sidecar},
     },
     sidecar::report::{STATE_PATH, State, fingerprints},
@@ -24,8 +26,13 @@ use serde_json::Value;
 
 const FORWARDS_MAX: usize = 32;
 
-/// Reports each proxy in a ready pod that is disconnected from the servers or has a different CA than the `injector` Deployment.
-pub(super) async fn problems(cluster: &Cluster, injector: Option<&Value>, mesh_pods: &[Pod]) -> Vec<Finding> {
+/// Reports each proxy that has outdated settings, does not follow its configuration, or has a different CA than the `injector` Deployment.
+pub(super) async fn problems(
+    cluster: &Cluster,
+    diagnoser: &Diagnoser<'_>,
+    injector: Option<&Value>,
+    mesh_pods: &[Pod],
+) -> Vec<Finding> {
     let (mut findings, mut unreachable) = (Vec::new(), Vec::new());
     let ca_pem = match injector.filter(|_| !mesh_pods.is_empty()) {
         Some(injector) => {
@@ -35,11 +42,13 @@ pub(super) async fn problems(cluster: &Cluster, injector: Option<&Value>, mesh_p
     };
     let ca = ca_pem.as_deref().map(fingerprints);
     let mut requests = Vec::new();
-    for pod in mesh_pods.iter().filter(|pod| pods::is_ready(pod)) {
-        for settings in sidecars::settings(pod) {
-            let (sidecar, port) = (Sidecar::new(pod, &settings), settings.lifecycle.port);
+    for pod in mesh_pods {
+        let outdated = diagnoser.outdated_settings(pod);
+        for settings in sidecars::settings(pod).filter(|_| pods::is_ready(pod)) {
+            let (sidecar, port) = (Sidecar::new(pod, &settings, outdated.as_ref()), settings.lifecycle.port);
             requests.push(async move { (sidecar, state(Admin { cluster, pod, port }).await) });
         }
+        findings.extend(outdated);
     }
     let mut responses = stream::iter(requests).buffer_unordered(FORWARDS_MAX);
     while let Some((sidecar, response)) = responses.next().await {

@@ -11,7 +11,7 @@ use anyhow::{Result, anyhow, ensure};
 use futures_util::future::{join_all, try_join_all};
 use k8s_core::{
     diagnosis::{
-        Finding, Log, Severity, disks,
+        Finding, Log, Severity, datacenter, disks,
         objects::PodOwner,
         pods::{self, Diagnoser},
         release::{self, Component},
@@ -65,6 +65,8 @@ struct Report {
     /// The count of custom resources. `None` when diagnosing a single pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     resources: Option<Count>,
+    /// Whether the findings include those of `praetor doctor`: `yes`, `partly` or `no`.
+    datacenter_examined: &'static str,
     findings: Vec<Finding>,
 }
 
@@ -145,11 +147,17 @@ impl Inspection<'_> {
         let owner = injector.map(PodOwner::deserialize).transpose()?;
         let created = owner.and_then(|owner| owner.metadata.creation_timestamp).map(|time| time.0);
         let mut diagnoser = Diagnoser::new(self.install, created, &namespaces, &warnings)?;
-        let (refused, disk_problems) = tokio::join!(
+        let (refused, disk_problems, summary) = tokio::join!(
             controller::refused_pods(cluster, self.install),
-            controller::disk_problems(cluster, self.install)
+            controller::disk_problems(cluster, self.install),
+            controller::datacenter(cluster, self.install)
         );
         report.findings.extend(disks::findings(disk_problems.as_ref(), &report.components));
+        let (name, knows_disks) =
+            (&self.install.datacenter, disk_problems.as_ref().is_some_and(|all| !all.is_empty()));
+        report.findings.extend(datacenter::findings(summary.as_ref(), name, &report.components, knows_disks));
+        report.datacenter_examined =
+            summary.map_or("no", |one| if one.is_complete() { "yes" } else { "partly" });
         if let Some(uids) = refused {
             diagnoser.set_refused(uids);
         }
@@ -192,7 +200,7 @@ impl Inspection<'_> {
             report.findings.extend(services.kubelet_requests(pod));
         }
         report.findings.extend(services.partial_selectors(&found));
-        report.findings.extend(sidecars::problems(cluster, injector, &found).await);
+        report.findings.extend(sidecars::problems(cluster, &diagnoser, injector, &found).await);
         if self.name.is_none() {
             self.resources(&mut report).await?;
         }
@@ -355,6 +363,8 @@ fn render(install: &Install, report: &Report) -> String {
             .iter()
             .map(|count| format!("Custom resources synced: {}/{}\n", count.ready, count.total)),
     );
+    text += &format!("Datacenter examined: {}", report.datacenter_examined);
+    text += if report.datacenter_examined == "yes" { "\n" } else { "; run `praetor doctor`\n" };
     for finding in &report.findings {
         text += &format!("\n{:?}: {}\n  {}\n", finding.severity, finding.object, finding.problem);
         text.extend(finding.last_log_line.iter().map(|line| format!("  Last log line: {line}\n")));

@@ -1,7 +1,7 @@
 //! The sidecar's HTTP endpoints: readiness, the lifecycle hooks, merged metrics and the application's probes.
 //! Each has a port of its own. The readiness and lifecycle ports also report the sidecar's state.
 
-use super::{POLL_INTERVAL, Sidecar, child::fetch, listen, probes};
+use super::{POLL_INTERVAL, Sidecar, child::fetch, listen, outage, probes};
 use anyhow::{Context as _, Result};
 use http::{StatusCode, Uri};
 use k8s_core::sidecar::{
@@ -98,8 +98,8 @@ async fn reply(sidecar: &Sidecar, endpoint: Endpoint, uri: &Uri) -> Reply {
             text(StatusCode::OK, "shutting down")
         }
         (Endpoint::Hooks | Endpoint::Ready, STATE_PATH, _) => {
-            let outages = [&sidecar.api_failures, &sidecar.xds_failures].map(|failures| failures.outage());
-            let mut outage = outages.into_iter().flatten().max_by_key(|outage| outage.seconds);
+            let mut outage =
+                outage::combined([&sidecar.api_failures, &sidecar.xds_failures, &sidecar.rejections]);
             if let (Some(outage), Endpoint::Ready) = (&mut outage, endpoint) {
                 // Hide the error text, because this port is reachable from the whole cluster.
                 outage.error = None;

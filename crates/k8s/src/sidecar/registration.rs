@@ -5,7 +5,10 @@ use crate::consul::{LoginFailed, TIMEOUT, decode};
 use anyhow::{Context as _, Error, Result};
 use api_client::{ClientError, Path, Rejection};
 use http::Method;
-use k8s_core::sidecar::proxy::{Listing, Proxy};
+use k8s_core::sidecar::{
+    proxy::{Listing, Proxy},
+    report::Cause,
+};
 use poll::{Pace, Poller};
 use serde::Deserialize;
 use serde_json::json;
@@ -69,15 +72,21 @@ pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy) -> String {
         sleep(CHECK_GAP).await;
         let interval = if sidecar.api_failures.outage().is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
         let _periodic = timeout(interval, sidecar.recheck.notified()).await;
-        let registration = read(pod, 0).await;
-        sidecar.api_failures.record(registration.as_ref().err().map(|error| format!("{error:#}")));
-        match registration {
+        match read(pod, 0).await {
             Ok((Some(now), _)) if now.id() != proxy.id() => {
                 return format!("the pod's proxy is now registered as {}", now.id());
             }
-            Ok((Some(_), _)) => {}
-            Ok((None, _)) => tracing::warn!("this pod is no longer registered"),
-            Err(error) => tracing::warn!("checking the registration failed: {}", explain(&error)),
+            Ok((Some(_), _)) => sidecar.api_failures.clear(),
+            Ok((None, _)) => {
+                tracing::warn!("this pod is no longer registered, or may not read its registration");
+                let (node, namespace) = (&pod.node, &pod.settings.namespace);
+                let error = format!("node {node} shows no proxy for this pod in namespace {namespace}");
+                sidecar.api_failures.fail(Cause::Unregistered, error);
+            }
+            Err(error) => {
+                tracing::warn!("checking the registration failed: {}", explain(&error));
+                sidecar.api_failures.fail(cause(&error), format!("{error:#}"));
+            }
         }
         let Ok(current) = pod.consul.token().await else { continue };
         if token.replace(current.clone()).is_some_and(|old| old != current) {
@@ -150,6 +159,26 @@ fn wrong_identity(proxy: &Proxy) -> String {
     format!("the pod's ACL token lacks service:write on {service:?}. {advice}")
 }
 
+/// What a failed request says about the proxy. Servers without a leader count as unreachable, whatever was asked.
+pub(super) fn cause(error: &Error) -> Cause {
+    match error.downcast_ref::<ClientError>() {
+        Some(ClientError::Status { status: 429 | 503, .. }) => Cause::Unreachable,
+        Some(ClientError::Status { body, .. }) if body.contains("No cluster leader") => Cause::Unreachable,
+        Some(ClientError::Status { status, body }) if error.is::<LoginFailed>() => {
+            let lacks_method = body.contains("auth method") && body.contains("not found");
+            let lacks_reviewer = body.contains("the Kubernetes API returned");
+            if *status == 403 && !lacks_method && !lacks_reviewer {
+                Cause::LoginRefused
+            } else {
+                Cause::Login
+            }
+        }
+        Some(refusal) if refusal.rejection() == Some(Rejection::NamespaceNotFound) => Cause::Unregistered,
+        Some(ClientError::Status { status: 401 | 403, .. }) => Cause::Denied,
+        _ => Cause::Unreachable,
+    }
+}
+
 /// Formats an error with its likely cause.
 fn explain(error: &Error) -> String {
     let text = format!("{error:#}");
@@ -190,5 +219,13 @@ mod tests {
             assert!(explain(&error).starts_with(cause), "{error:#}");
         }
         assert!(explain(&refusal(403, "Permission denied")).starts_with("Unexpected response code"));
+        let login =
+            |status, body| cause(&refusal(status, body).context(LoginFailed { method: "m".to_owned() }));
+        assert_eq!(
+            [login(500, "lookup failed"), login(500, "No cluster leader")],
+            [Cause::Login, Cause::Unreachable]
+        );
+        let refused = [login(403, "auth method \"m\" not found"), login(403, "Permission denied")];
+        assert_eq!(refused, [Cause::Login, Cause::LoginRefused]);
     }
 }

@@ -11,7 +11,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use k8s_core::diagnosis::{audit::REFUSED_PATH, disks};
+use k8s_core::diagnosis::{audit::REFUSED_PATH, datacenter, disks};
 use runtime::Tasks;
 use serde_json::{Value, json};
 use std::{
@@ -26,7 +26,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::Semaphore,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 
@@ -167,11 +167,16 @@ impl Server {
                     "not the leader, or the catalog has not been written yet",
                 ),
             },
-            (Role::Probes, disks::PATH) => match self.state.disks.problems(tokio::time::Instant::now()).await
-            {
+            (Role::Probes, disks::PATH) => match self.state.datacenter.disk_problems(Instant::now()).await {
                 Some(problems) => json_response(&json!(problems)),
                 None => text(StatusCode::SERVICE_UNAVAILABLE, "cannot read the servers' state"),
             },
+            (Role::Probes, datacenter::PATH) => {
+                match self.state.datacenter.summary(&self.state.install.datacenter, Instant::now()).await {
+                    Some(summary) => json_response(&json!(summary)),
+                    None => text(StatusCode::SERVICE_UNAVAILABLE, "cannot ask the servers"),
+                }
+            }
             (Role::Probes, "/readyz") => match self.state.missing() {
                 _ if self.tasks.shutdown().is_triggered() => {
                     text(StatusCode::SERVICE_UNAVAILABLE, "shutting down")

@@ -259,6 +259,26 @@ impl ProxySnapshot {
         self.inputs.0.values().any(|(subscription, _)| subscription.has_lost_token())
     }
 
+    /// Why the proxy gets no updates. An input that is merely slow is no obstacle: on a new stream it would take as long again.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        if self.has_lost_token() {
+            return Some("the proxy's token was deleted or has expired".to_owned());
+        }
+        if !self.is_stale {
+            return None;
+        }
+        if self.lacks_registration() {
+            return Some("the proxy is not registered, or its token cannot read it".to_owned());
+        }
+        let certificate = self.certificate_problems().into_iter().next();
+        let certificate = certificate.map(|one| format!("certificate of {}: {}", one.name, one.why));
+        self.config_error.clone().or(certificate).or_else(|| {
+            let has_all_answers = self.inputs.missing().next().is_none();
+            has_all_answers
+                .then(|| "an input of the configuration is missing; see the server's log".to_owned())
+        })
+    }
+
     /// Leaf certificates that cannot be issued or were not renewed in time.
     pub(crate) fn certificate_problems(&self) -> Vec<Refused> {
         let now = i64::try_from(self.shared.clock.unix_ms() / 1000).unwrap_or(i64::MAX);

@@ -27,6 +27,9 @@ use types::SecretToken;
 /// The gRPC path of incremental ADS, the only method that this service implements.
 const DELTA_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 
+/// With this header, a stream that can get no updates ends with the reason. The sidecar of a pod sends it, and reports that reason.
+const END_IF_STUCK: &str = "x-praetor-end-if-stuck";
+
 /// The aggregated discovery service, for a [`grpc::Router`].
 #[derive(Clone)]
 pub struct Ads(pub(crate) Arc<Shared>);
@@ -54,8 +57,11 @@ where
         }
         let token = head.headers.get("x-consul-token").and_then(|token| token.to_str().ok());
         let token = SecretToken::new(token.unwrap_or_default());
+        let ends_if_stuck = head.headers.contains_key(END_IF_STUCK);
         let requests = grpc::Receiver::new(Body::new(body));
-        ready(Ok(grpc::respond(|sender| stream::serve(self.0.clone(), token, requests, sender))))
+        ready(Ok(grpc::respond(|sender| {
+            stream::serve(self.0.clone(), token, ends_if_stuck, requests, sender)
+        })))
     }
 }
 

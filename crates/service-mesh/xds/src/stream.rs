@@ -18,6 +18,8 @@ use types::{Denial, NodeName, RequestError, SecretToken, Str};
 const OLDEST: (u64, u64) = (1, 31);
 /// How often the token of a proxy is checked while its stream is idle.
 const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a stream that has asked to end if it is stuck may be so. A sidecar takes a stream that lasts twice as long for a working one.
+const STUCK_MAX: Duration = Duration::from_secs(10);
 
 struct Stream<'a> {
     shared: &'a Arc<Shared>,
@@ -85,6 +87,7 @@ impl Protocol {
 pub(crate) async fn serve(
     shared: Arc<Shared>,
     token: SecretToken,
+    ends_if_stuck: bool,
     mut requests: grpc::Receiver,
     sender: grpc::Sender<DeltaDiscoveryResponse>,
 ) -> Result<(), Status> {
@@ -97,6 +100,8 @@ pub(crate) async fn serve(
     };
     let mut token_check =
         tokio::time::interval_at(Instant::now() + TOKEN_CHECK_INTERVAL, TOKEN_CHECK_INTERVAL);
+    let mut stuck_since = None;
+    let mut had_rejections = false;
     loop {
         tokio::select! {
             () = shared.shutdown.wait() => return Err(Status::unavailable("the agent is shutting down")),
@@ -108,9 +113,27 @@ pub(crate) async fn serve(
             _ = token_check.tick() => if let Some(snapshot) = &stream.snapshot {
                 Box::pin(snapshot.authorize()).await.map_err(|e| denied(&e))?;
             },
+            () = stuck_too_long(stuck_since) => if let Some(why) = stream.obstacle() {
+                return Err(Status::failed_precondition(why));
+            },
         }
         Box::pin(stream.send_updates(&sender)).await?;
         stream.publish_status();
+        if ends_if_stuck {
+            // The sidecar sees each NACK, but no message says that the rejected resource is gone. The end of the stream does.
+            let has_rejections = !stream.session.rejections().is_empty();
+            if std::mem::replace(&mut had_rejections, has_rejections) && !has_rejections {
+                return Ok(());
+            }
+            stuck_since = stream.obstacle().map(|_| stuck_since.unwrap_or_else(Instant::now));
+        }
+    }
+}
+
+async fn stuck_too_long(since: Option<Instant>) {
+    match since {
+        Some(since) => Box::pin(tokio::time::sleep_until(since + STUCK_MAX)).await,
+        None => std::future::pending().await,
     }
 }
 
@@ -134,6 +157,10 @@ fn denied(error: &RequestError) -> Status {
 }
 
 impl Stream<'_> {
+    fn obstacle(&self) -> Option<String> {
+        self.snapshot.as_ref()?.obstacle()
+    }
+
     async fn handle_request(&mut self, message: Message) -> Result<(), Status> {
         let Message { node, type_url, request } = message;
         let is_first = self.snapshot.is_none();

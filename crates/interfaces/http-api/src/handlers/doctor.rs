@@ -4,6 +4,7 @@ use super::{common::ReplyFuture, config_plan};
 use crate::{
     HttpServer, admission, context::Ctx, error::HttpError, params::Params, port::Examination, reply::Reply,
 };
+use acl::{Level, Resource};
 use bytes::Bytes;
 use diagnosis::{Finding, Kind, Report, Unknown};
 use std::time::Duration;
@@ -26,6 +27,17 @@ pub(crate) fn report<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         }));
         let report = Report::new(&datacenters, problems, unknown);
         serde_json::to_vec(&report).map(Reply::json).map_err(|error| HttpError::internal(error.to_string()))
+    })
+}
+
+pub(crate) fn note_pods<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        let partition = ctx.tenancy().node_scope();
+        ctx.require(Resource::Mesh, Level::Write, &partition, "")?;
+        let audit = serde_json::from_slice(&body)
+            .map_err(|error| HttpError::bad_request(format!("Request decode failed: {error}")))?;
+        ctx.agent().note_pods(partition.partition(), audit).map_err(HttpError::bad_request)?;
+        Ok(Reply::bool(true))
     })
 }
 

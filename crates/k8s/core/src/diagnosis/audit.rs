@@ -1,8 +1,13 @@
 //! Turns the problems of pods that are outside the mesh or out of date into events and metrics.
 
-use super::Finding;
-use crate::registration::{Notice, PodRef};
+use super::{Finding, Severity};
+use crate::{
+    install::Install,
+    registration::{Notice, PodRef},
+    sidecar::report::Cause,
+};
 use exposition::{Family, Labels};
+use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -17,6 +22,9 @@ const REPEAT: Duration = Duration::from_secs(30 * 60);
 pub const EVENTS_MAX: usize = 256;
 /// The maximum number of per-pod metric series.
 const SERIES_MAX: usize = 10_000;
+/// The problems of each kind that the report to the servers lists, and the characters of each message.
+const REPORTED_MAX: usize = 10;
+const MESSAGE_CHARS_MAX: usize = 600;
 
 /// The kind of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,22 +39,47 @@ pub enum Reason {
     PortUnreachable,
     /// The sidecar is too old to report its state.
     SidecarOutdated,
-    /// The proxy is disconnected from the servers.
+    /// The proxy is disconnected from the servers, or cannot log in.
     Disconnected,
+    /// The proxy reaches the servers, but gets no updates.
+    ConfigStale,
+    /// The proxy has rejected a part of its configuration.
+    ConfigRejected,
+    /// The pod was created with settings with which its proxy no longer follows its configuration.
+    SettingsOutdated,
+    /// The pod was created with settings with which its proxy follows only for now.
+    RecreationDue,
     /// The sidecar's CA bundle differs from the release's.
     CaOutdated,
 }
 
 impl Reason {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 11] = [
         Self::SidecarMissing,
         Self::RegistrationFailed,
         Self::PortsOutdated,
         Self::PortUnreachable,
         Self::SidecarOutdated,
         Self::Disconnected,
+        Self::ConfigStale,
+        Self::ConfigRejected,
+        Self::SettingsOutdated,
+        Self::RecreationDue,
         Self::CaOutdated,
     ];
+
+    pub(super) fn of(cause: Cause) -> Self {
+        match cause {
+            Cause::Unreachable | Cause::Login | Cause::LoginRefused => Self::Disconnected,
+            Cause::Unregistered | Cause::Denied | Cause::Unconfigured => Self::ConfigStale,
+            Cause::Rejected => Self::ConfigRejected,
+        }
+    }
+
+    /// Whether the proxy does not follow its configuration.
+    fn is_stale(self) -> bool {
+        matches!(self, Self::Disconnected | Self::ConfigStale | Self::ConfigRejected | Self::SettingsOutdated)
+    }
 
     /// The name used as the event reason and as the metric label.
     fn name(self) -> &'static str {
@@ -57,6 +90,10 @@ impl Reason {
             Self::PortUnreachable => "MeshPortUnreachable",
             Self::SidecarOutdated => "MeshSidecarOutdated",
             Self::Disconnected => "MeshDisconnected",
+            Self::ConfigStale => "MeshConfigStale",
+            Self::ConfigRejected => "MeshConfigRejected",
+            Self::SettingsOutdated => "MeshSettingsOutdated",
+            Self::RecreationDue => "MeshRecreationDue",
             Self::CaOutdated => "MeshCaOutdated",
         }
     }
@@ -74,14 +111,56 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Records a finding. Only the first finding per pod and reason is kept.
+    /// Records a finding. Only the first finding per pod and reason is kept. A brief outage is ignored, because a server restart causes one.
     pub fn add(&mut self, pod: &PodRef, reason: Reason, finding: &Finding) {
+        if reason.is_stale() && finding.severity == Severity::Warning {
+            return;
+        }
         self.problems.entry((pod.uid.clone(), reason)).or_insert_with(|| Notice {
             pod: pod.clone(),
             warning: true,
             reason: reason.name(),
             message: finding.message(),
         });
+    }
+
+    /// Records a finding of [`super::pods::Diagnoser::outdated_settings`].
+    pub fn add_outdated_settings(&mut self, pod: &PodRef, finding: &Finding) {
+        let reason = match finding.severity {
+            Severity::Error => Reason::SettingsOutdated,
+            Severity::Warning => Reason::RecreationDue,
+        };
+        self.add(pod, reason, finding);
+    }
+
+    /// The body of `PUT /v1/operator/doctor/pods`. A pod counts once, with its first problem, or the one that makes its proxy stale.
+    pub fn report(&self, cluster: &str, install: &Install) -> Value {
+        let mut pods = BTreeMap::new();
+        for ((uid, reason), notice) in &self.problems {
+            let rank = (*reason == Reason::SettingsOutdated, reason.is_stale());
+            let kept = pods.entry(uid).or_insert((rank, notice));
+            if rank > kept.0 {
+                *kept = (rank, notice);
+            }
+        }
+        let list = |is_stale: bool| {
+            let all = pods.values().filter(|((_, stale), _)| *stale == is_stale);
+            let listed = all.clone().take(REPORTED_MAX).map(|(_, Notice { pod, message, .. })| {
+                json!({
+                    "Pod": format!("{}/{}", pod.namespace, pod.name),
+                    "Namespace": install.namespaces.of(&pod.namespace),
+                    "Message": String::from_iter(message.chars().take(MESSAGE_CHARS_MAX)),
+                })
+            });
+            json!({ "Count": all.count(), "Pods": Vec::from_iter(listed) })
+        };
+        json!({
+            "Cluster": cluster,
+            "Release": format!("{}/{}", install.namespace, install.release),
+            "Stale": list(true),
+            "Other": list(false),
+            "Unreachable": self.unreachable,
+        })
     }
 
     /// Records the registration controller's event for a rejected pod.
@@ -161,6 +240,22 @@ mod tests {
         let many = EVENTS_MAX + 3;
         assert_eq!([due(many, 0), due(many, 60), due(many, 120)], [EVENTS_MAX, 3, 0]);
         assert_eq!([due(1, 180), due(2, 240), due(2, 1800), due(2, 1860)], [0, 1, 1, 0]);
+    }
+
+    #[test]
+    fn the_report_lists_some_pods_and_counts_each_once() {
+        let mut audit = audit(REPORTED_MAX + 5);
+        let pod = PodRef { namespace: "shop".into(), name: "web-0".into(), uid: "0".into() };
+        audit.add(&pod, Reason::Disconnected, &Finding::error("", "No connection.", ""));
+        audit.add_outdated_settings(&pod, &Finding::error("", "No TLS.", "Recreate it."));
+        let brief = PodRef { uid: "brief".into(), ..pod };
+        audit.add(&brief, Reason::ConfigStale, &Finding::warning("", "For 2 s.", ""));
+        let namespaces = crate::install::NamespaceMapping::Mirror { prefix: "k-".to_owned() };
+        let report = audit.report("c", &Install { namespaces, ..Install::default() });
+        let stale = json!({ "Pod": "shop/web-0", "Namespace": "k-shop", "Message": "No TLS. Recreate it." });
+        assert_eq!(report["Stale"], json!({ "Count": 1, "Pods": [stale] }));
+        assert_eq!(report["Other"]["Count"], REPORTED_MAX + 4);
+        assert_eq!(report["Other"]["Pods"].as_array().unwrap().len(), REPORTED_MAX);
     }
 
     #[test]

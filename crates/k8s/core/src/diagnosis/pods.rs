@@ -1,6 +1,6 @@
 //! Explains why a pod is not in the mesh, or why a workload has no pods.
 
-use super::{Finding, Log, objects::PodOwner, sidecars::settings};
+use super::{Finding, Log, drift::Current, objects::PodOwner, sidecars::settings};
 use crate::{
     annotations::{Annotations, MANAGED_BY, MANAGER, PREFIX},
     inject::{self, Injector, Target},
@@ -53,6 +53,7 @@ pub fn is_active(pod: &Pod) -> bool {
 pub struct Diagnoser<'a> {
     install: &'a Install,
     injector: Injector,
+    current: Current<'a>,
     injector_created: Option<Timestamp>,
     namespace_labels: HashMap<&'a str, &'a BTreeMap<String, String>>,
     /// The latest Warning Event, indexed by the involved object's UID and then by reason.
@@ -86,6 +87,7 @@ impl<'a> Diagnoser<'a> {
         let injector = Injector::new(install)?;
         Ok(Self {
             install,
+            current: Current::new(install, injector.login())?,
             injector,
             injector_created,
             namespace_labels: labels.collect(),
@@ -139,6 +141,12 @@ impl<'a> Diagnoser<'a> {
             unknown.map(|warning| Finding::warning(&object, warning, "Correct or remove the annotation.")),
         );
         findings
+    }
+
+    /// Compares the settings of a mesh pod's proxies with the release's. An error means that a proxy no longer follows its configuration,
+    /// and a warning that it follows only for now.
+    pub fn outdated_settings(&self, pod: &Pod) -> Option<Finding> {
+        self.current.compare(pod).filter(|_| self.is_in_scope(pod))
     }
 
     fn refusal(&self, pod: &Pod, object: &str) -> Option<Finding> {

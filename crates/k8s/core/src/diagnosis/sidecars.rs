@@ -1,18 +1,21 @@
 //! Reads the settings of a pod's sidecars, and detects outdated sidecars.
 
-use super::{Finding, audit::Reason, pods};
+use super::{Finding, Severity, audit::Reason, pods};
 use crate::{
     inject::INIT,
     registration::PodRef,
     sidecar::{
         Settings, VARIABLE,
-        report::{Installed, Outage, State, fingerprints, init_message},
+        report::{Cause, Installed, Outage, State, fingerprints, init_message},
     },
 };
 use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeSet;
 
 pub(super) const RECREATE: &str = "Recreate the pod, for example with `kubectl rollout restart`.";
+const LOGIN_REMEDY: &str = "After a restore or a loss of data, the servers lack this release's auth method. The Deployment \
+    server-acl-repair writes it again within 15 s; if this lasts, see its log. With global.acls.repair=false, run \
+    `helm upgrade --reuse-values`.";
 /// Outages shorter than this are normal during a server restart.
 const BRIEF_OUTAGE_SECONDS: u64 = 10;
 
@@ -39,12 +42,18 @@ pub struct Sidecar {
     pub pod: PodRef,
     /// The fingerprints of the CA certificates that were injected into the pod.
     injected_ca: Option<BTreeSet<String>>,
+    /// The severity of the pod's outdated settings, if it has any.
+    outdated: Option<Severity>,
 }
 
 impl Sidecar {
-    /// Builds the record from a pod and the settings of one of its proxies.
-    pub fn new(pod: &Pod, settings: &Settings) -> Self {
-        Self { pod: PodRef::of(pod), injected_ca: settings.ca_pem.as_deref().map(fingerprints) }
+    /// Builds the record from a pod and the settings of one of its proxies. `outdated` is from [`pods::Diagnoser::outdated_settings`].
+    pub fn new(pod: &Pod, settings: &Settings, outdated: Option<&Finding>) -> Self {
+        Self {
+            pod: PodRef::of(pod),
+            injected_ca: settings.ca_pem.as_deref().map(fingerprints),
+            outdated: outdated.map(|finding| finding.severity),
+        }
     }
 
     /// Returns the sidecar's problems. `state` is `None` if the sidecar is too old to report it. `current_ca` holds the release's CA
@@ -57,7 +66,10 @@ impl Sidecar {
         let lost = state.and_then(|state| state.outage.as_ref());
         let problems = [
             (Reason::SidecarOutdated, state.is_none().then(|| too_old(&self.pod))),
-            (Reason::Disconnected, lost.map(|lost| outage(&self.pod, lost))),
+            (
+                Reason::of(lost.map(|lost| lost.cause).unwrap_or_default()),
+                lost.map(|lost| outage(self, lost)),
+            ),
             (
                 Reason::PortUnreachable,
                 state.and_then(|state| Some(not_on_loopback(&self.pod, state.unreachable_port?))),
@@ -80,15 +92,49 @@ fn not_on_loopback(pod: &PodRef, port: u16) -> Finding {
     Finding::warning(&object(pod), problem, "Bind it to 127.0.0.1 or 0.0.0.0 instead of the pod's address.")
 }
 
-fn outage(pod: &PodRef, outage: &Outage) -> Finding {
-    let Outage { seconds, error } = outage;
-    let cause = error.as_ref().map_or(".".to_owned(), |error| format!(": {error}"));
-    let problem = format!(
-        "The proxy has had no connection to the servers for {seconds} s, so it misses changes of intentions and \
-         instances{cause}"
-    );
-    let remedy =
-        "Check that the servers are running and reachable. If their address has changed, recreate the pod.";
+fn outage(sidecar: &Sidecar, outage: &Outage) -> Finding {
+    const MISSES: &str = "so it misses changes of intentions and instances";
+    let (pod, Outage { seconds, error, cause }) = (&sidecar.pod, outage);
+    let (problem, remedy) = match cause {
+        Cause::Unreachable => (
+            format!("The proxy has had no connection to the servers for {seconds} s, {MISSES}"),
+            "Check that the servers are running and reachable. If their address has changed, recreate the pod. If most have \
+             lost their volumes or nodes for good, run `praetor k8s recover`.",
+        ),
+        Cause::Login => {
+            (format!("The proxy has been unable to log in for {seconds} s, {MISSES}"), LOGIN_REMEDY)
+        }
+        Cause::LoginRefused => (
+            format!("The servers have refused the proxy's login for {seconds} s, {MISSES}"),
+            "Check that the pod's ServiceAccount exists and that a binding rule of the auth method matches it, and recreate the pod.",
+        ),
+        Cause::Unregistered => (
+            format!("The proxy has not found its registration for {seconds} s, {MISSES}"),
+            "The connect-injector registers it: check that it runs, and see its log and the pod's events. If the pod is \
+             in the catalog, its token cannot read it: recreate the pod.",
+        ),
+        Cause::Denied => (
+            format!("The servers have denied the proxy's token for {seconds} s, {MISSES}"),
+            "Restore the binding rule, role or policy that gives it service:write, and recreate the pod.",
+        ),
+        Cause::Unconfigured => (
+            format!("The servers have had no configuration for the proxy for {seconds} s, {MISSES}"),
+            "Run `praetor doctor`, and see the servers' logs.",
+        ),
+        Cause::Rejected => (
+            format!(
+                "The proxy has rejected a part of its configuration for {seconds} s, and refuses that traffic or keeps the old part"
+            ),
+            "Correct the annotation, config entry or port in the error, which the proxy's log has too.",
+        ),
+    };
+    let problem = problem + &error.as_ref().map_or(".".to_owned(), |error| format!(": {error}"));
+    let remedy = match (sidecar.outdated, cause) {
+        (Some(Severity::Error), _) | (Some(Severity::Warning), Cause::Login | Cause::LoginRefused) => {
+            RECREATE
+        }
+        _ => remedy,
+    };
     match *seconds < BRIEF_OUTAGE_SECONDS {
         true => Finding::warning(&object(pod), problem, remedy),
         false => Finding::error(&object(pod), problem, remedy),

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     annotations::key,
     install::Install,
-    sidecar::report::{Outage, State, fingerprints},
+    sidecar::report::{Cause, Outage, State, fingerprints},
 };
 use k8s_openapi::api::core::v1::{Pod, Service};
 use serde_json::{Value, from_value, json};
@@ -316,7 +316,7 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
     let pem = |body: &str| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
     let pod = mesh_pod(&json!({ "caPem": pem("b2\nxk") }), None);
     let findings = |state: Option<State>, current: &str| -> Vec<Finding> {
-        sidecars::Sidecar::new(&pod, &sidecars::settings(&pod).next().unwrap())
+        sidecars::Sidecar::new(&pod, &sidecars::settings(&pod).next().unwrap(), None)
             .problems(state.as_ref(), Some(&fingerprints(current)))
             .into_iter()
             .map(|(_, finding)| finding)
@@ -338,11 +338,39 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
     assert_says(&findings(None, &pem("bmV3")), &["older version", "CA certificate is out of date"]);
 
     let after = |seconds| {
-        let outage = Some(Outage { seconds, error: Some("refused".to_owned()) });
+        let outage = Some(Outage { seconds, error: Some("refused".to_owned()), cause: Cause::Unreachable });
         findings(Some(State { outage, ..system() }), "")
     };
     assert_says(&after(2), &["Warning", "for 2 s", "refused"]);
     assert_says(&after(60), &["Error", "Pod shop/web"]);
+}
+
+#[test]
+fn an_outage_has_the_reason_and_remedy_of_its_cause() {
+    let pod = mesh_pod(&json!({}), None);
+    let said = |cause: Value, outdated: Option<&Finding>| {
+        let mut state = json!({ "outage": { "seconds": 60 }, "caFingerprints": [] });
+        json_patch::merge(&mut state, &json!({ "outage": { "cause": cause } }));
+        let sidecar = sidecars::Sidecar::new(&pod, &sidecars::settings(&pod).next().unwrap(), outdated);
+        let (reason, finding) = sidecar.problems(Some(&from_value(state).unwrap()), None).remove(0);
+        format!("{reason:?} {}", finding.remedy)
+    };
+    for (cause, start) in [
+        (Value::Null, "Disconnected Check that the servers"),
+        (json!("of-a-newer-sidecar"), "Disconnected Check that the servers"),
+        (json!("login"), "Disconnected After a restore"),
+        (json!("login-refused"), "Disconnected Check that the pod's ServiceAccount"),
+        (json!("unregistered"), "ConfigStale The connect-injector"),
+        (json!("denied"), "ConfigStale Restore the binding rule"),
+        (json!("unconfigured"), "ConfigStale Run `praetor doctor`"),
+        (json!("rejected"), "ConfigRejected Correct"),
+    ] {
+        assert!(said(cause.clone(), None).starts_with(start), "{}", said(cause, None));
+        assert!(said(cause, Some(&Finding::error("", "", ""))).contains(" Recreate the pod"));
+    }
+    let pending = Finding::warning("", "", "");
+    assert!(said(json!("login"), Some(&pending)).contains(" Recreate the pod"));
+    assert!(said(Value::Null, Some(&pending)).contains("Check that the servers"));
 }
 
 /// Returns the verdict for a mesh pod with this spec, checked together with one other object of the core API group.

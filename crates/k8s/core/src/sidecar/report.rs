@@ -14,7 +14,7 @@ pub const STATE_PATH: &str = "/praetor/state";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct State {
-    /// `None` while the servers are reachable.
+    /// `None` while the proxy follows its configuration.
     pub outage: Option<Outage>,
     /// The [`fingerprints`] of the trusted CA certificates. Empty without TLS or with the system trust store, and `None` if the CA
     /// file is unreadable.
@@ -33,13 +33,38 @@ pub fn fingerprints(pem: &str) -> BTreeSet<String> {
     pem.split("-----BEGIN CERTIFICATE-----").skip(1).filter_map(fingerprint).collect()
 }
 
-/// A sidecar's failure to reach the servers. Its proxy keeps running with the last configuration.
+/// A proxy's failure to follow its configuration. It keeps running with the last one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
     /// The duration of the outage so far.
     pub seconds: u64,
     /// The latest error. It is reported only on the loopback port.
     pub error: Option<String>,
+    /// What fails. Sidecars of 0.3.0 do not say.
+    #[serde(default)]
+    pub cause: Cause,
+}
+
+/// Why a proxy does not follow its configuration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Cause {
+    /// The servers cannot check the login, because its auth method is missing or does not work.
+    Login,
+    /// The auth method does not admit the pod.
+    LoginRefused,
+    /// The catalog has no proxy for the pod, or the pod's token cannot read it.
+    Unregistered,
+    /// The pod's token may not run the proxy.
+    Denied,
+    /// The server cannot build the configuration.
+    Unconfigured,
+    /// The proxy has rejected a part of the configuration.
+    Rejected,
+    /// No server answers. It also stands for the causes that only newer sidecars know.
+    #[default]
+    #[serde(other)]
+    Unreachable,
 }
 
 /// The init container's termination message. It describes the installed redirection rules, which last for the pod's lifetime.

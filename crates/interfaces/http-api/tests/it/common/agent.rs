@@ -343,6 +343,9 @@ impl OperatorPort for MockAgent {
     fn examine(&self, _token: SecretToken) -> PortFuture<'_, Examination> {
         Box::pin(async { Ok(Examination::default()) })
     }
+    fn note_pods(&self, _partition: &str, _audit: http_api::port::PodAudit) -> Result<(), &'static str> {
+        Ok(())
+    }
     fn formats(&self, dc: Option<&str>, _token: SecretToken) -> PortFuture<'_, rpc::message::FormatReport> {
         other(dc, rpc::message::FormatReport::default())
     }
@@ -351,6 +354,9 @@ impl OperatorPort for MockAgent {
     }
     fn raft_peers(&self, dc: Option<&str>) -> PortFuture<'_, Vec<Str>> {
         other(dc, vec!["127.0.0.1:8300".into()])
+    }
+    fn raft_voters(&self) -> Option<Vec<Str>> {
+        None
     }
     fn raft_configuration(
         &self,
