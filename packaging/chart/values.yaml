@@ -89,13 +89,15 @@ global:
     replicationToken:
       secretName: null
       secretKey: null
-    # The next three apply to all of the chart's jobs.
+    # Run a pod that writes the chart's policies, tokens and auth methods again after a restore or a loss of data.
+    repair: true
+    # The next three apply to that pod and to all of the chart's jobs.
     resources:
       requests: {memory: 50Mi, cpu: 50m}
       limits: {memory: 50Mi}
     tolerations: null
     nodeSelector: null
-    # For the pod of the ACL job.
+    # For that pod and the pod of the ACL job.
     annotations: null
 
   peering:

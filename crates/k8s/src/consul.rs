@@ -146,6 +146,16 @@ impl Consul {
         decode(self.call(Method::DELETE, path, query, None, TIMEOUT).await?)
     }
 
+    /// Creates the admin partition if needed. The client must be one of the default partition.
+    pub(crate) async fn ensure_partition(&self, name: &str) -> Result<()> {
+        if name != DEFAULT && self.get::<Value>(Path::of("/v1/partition/", name), &[]).await?.is_none() {
+            let body = json!({ "Name": name, "Description": "Created for a Kubernetes cluster" });
+            self.put("/v1/partition", &[], &body).await?;
+            tracing::info!("created partition {name}");
+        }
+        Ok(())
+    }
+
     pub(crate) async fn ensure_namespace(&self, name: &str) -> Result<()> {
         self.namespace_with(name, None).await
     }

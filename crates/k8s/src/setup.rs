@@ -41,6 +41,8 @@ enum Kind {
     Prepare,
     /// Write policies, roles, tokens and auth methods
     Acls,
+    /// Write them again whenever a restore or a loss of data removes them
+    RepairAcls,
     /// Write the Secret for secondary datacenters
     Federation,
     /// Stop the controller and remove its finalizers
@@ -77,13 +79,17 @@ pub(crate) async fn run(args: Args) -> Result<()> {
         match args.job {
             Kind::Prepare => prepare::run(Cluster::start(&tasks).await?).await,
             Kind::Acls => acl::run(Cluster::start(&tasks).await?).await,
+            Kind::RepairAcls => acl::repair(Cluster::start(&tasks).await?).await,
             Kind::Federation => federation::run(Cluster::start(&tasks).await?).await,
             Kind::Uninstall => uninstall::run(Cluster::start(&tasks).await?).await,
         }
     };
     let outcome = tokio::select! {
         outcome = job => outcome,
-        signalled = terminated() => signalled.and(Err(anyhow!("stopped by a signal"))),
+        signalled = terminated() => match args.job {
+            Kind::RepairAcls => signalled,
+            _ => signalled.and(Err(anyhow!("stopped by a signal"))),
+        },
     };
     tasks.shutdown().trigger();
     tasks.join(Duration::from_secs(1)).await;

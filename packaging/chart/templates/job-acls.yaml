@@ -57,4 +57,36 @@ type: kubernetes.io/service-account-token
 {{- /* Not a hook: with --wait, hooks run after the components are ready, and those need this job first. It stays until the next one replaces it. */}}
 {{ include "consul.job" (dict "root" . "component" "server-acl-init" "job" "acls" "plan" $plan "logLevel" $g.acls.logLevel
       "annotations" $g.acls.annotations "securityContext" $v.server.containerSecurityContext.aclInit) }}
+{{- /* `helm upgrade --reuse-values` from an earlier chart leaves the value unset. */}}
+{{- if ne (toString $g.acls.repair) "false" }}
+{{- $this := dict "root" . "component" "server-acl-repair" }}
+{{- $settings := pick $g.acls "tolerations" "nodeSelector" "annotations" }}
+{{- $log := include "consul.log" (dict "root" . "logLevel" $g.acls.logLevel) | fromJson }}
+---
+# Repeats the job after a restore or a loss of data, with the job's account.
+apiVersion: apps/v1
+kind: Deployment
+{{ include "consul.metadata" $this }}
+spec:
+  replicas: 1
+  {{- /* The old pod goes first, or it would undo the new revision's job. Recreate would wait for a pod on a lost node. */}}
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+  selector:
+    matchLabels: {{- include "consul.selector" $this | nindent 6 }}
+  template:
+    {{- include "consul.podMetadata" (merge (dict "settings" $settings) $this) | nindent 4 }}
+    spec:
+      {{- include "consul.podSpec" (dict "root" . "account" "server-acl-init" "settings" $settings) | nindent 6 }}
+      containers:
+        - name: repair-acls
+          {{- include "consul.container" (dict "root" . "images" (list $g.imageK8S) "resources" $g.acls.resources "securityContext" $v.server.containerSecurityContext.aclInit) | nindent 10 }}
+          command: [praetor-k8s, setup, repair-acls]
+          env:
+            - name: PRAETOR_SETUP
+              value: {{ dict "namespace" .Release.Namespace "labels" dict "log" $log "plan" $plan | toJson | quote }}
+      {{- if $d.caCert }}
+          volumeMounts: {{- include "consul.caMount" $d | nindent 12 }}
+      volumes: {{- include "consul.caVolume" $d | nindent 8 }}
+      {{- end }}
+{{- end }}
 {{- end }}

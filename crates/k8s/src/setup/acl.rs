@@ -1,52 +1,149 @@
-//! The job that writes the release's ACL objects once the servers have a leader.
+//! The job that writes the release's ACL objects once the servers have a leader, and the process that repairs them.
 
 use super::{Cluster, is_unknown_token, retry};
 use crate::consul::Consul;
 use anyhow::{Context as _, Result};
-use api_client::Path;
+use api_client::{ClientError, Path};
 use k8s_core::consul::{Namespace, Policy, PolicyRequest, Role, Token};
 use k8s_core::install::CROSS_NAMESPACE_POLICY;
 use k8s_core::setup::{
     SecretKey,
-    acl::{Acls, AuthMethod, BindingRule, Component, Duty, MANAGED, Reviewer, rule_changes},
+    acl::{Acls, AuthMethod, BindingRule, Component, Duty, MANAGED, Repair, Reviewer, rule_changes},
 };
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::{Value, json};
 use std::time::Duration;
-use types::{acl::ANONYMOUS, names::DEFAULT};
+use types::{SecretToken, acl::ANONYMOUS, names::DEFAULT};
 
 /// How long to wait for the servers to start. Provisioning volumes and pulling images can be slow.
 const TIMEOUT: Duration = Duration::from_secs(600);
+/// The time between two checks of the marks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The plan, with the values that its Secrets had when it was created.
 struct Writer<'a> {
     cluster: &'a Cluster,
     plan: &'a Acls,
     consul: Consul,
+    own_token: SecretToken,
+    methods: Vec<AuthMethod>,
+    mark: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct StoredMethod {
+    #[serde(default)]
+    description: String,
 }
 
 pub(super) async fn run((cluster, plan): (Cluster, Acls)) -> Result<()> {
-    // Wait for the Secret: when rendered manifests are applied without Helm, the job that creates it runs concurrently.
-    let token =
-        retry("waiting for the ACL token", TIMEOUT, || cluster.secrets.token(Some(&plan.token))).await?;
-    let consul = cluster.consul(&plan.servers, plan.partition.as_deref().unwrap_or(DEFAULT), token)?;
-    let writer = Writer { cluster: &cluster, plan: &plan, consul };
+    // Wait for the Secrets: when rendered manifests are applied without Helm, the job that creates them runs concurrently.
     retry("writing ACL objects", TIMEOUT, || async {
-        writer.write_all().await.map_err(|error| {
-            if is_unknown_token(&error) {
-                error.context(format!("the servers do not know the token in {}", plan.token))
-            } else {
-                error
-            }
-        })
+        Writer::new(&cluster, &plan).await?.write_all().await.map_err(|error| explain(&plan, error))
     })
     .await?;
     tracing::info!("ACLs are set up");
     Ok(())
 }
 
-impl Writer<'_> {
+/// Writes the objects again whenever the servers have lost them. Runs until the process is stopped.
+pub(super) async fn repair((cluster, plan): (Cluster, Acls)) -> Result<()> {
+    let (mut state, mut cached, mut logged) = (Repair::default(), None, String::new());
+    loop {
+        let pass = async {
+            let writer = match cached.take() {
+                Some(writer) => writer,
+                None => Writer::new(&cluster, &plan).await?,
+            };
+            state = state.checked(writer.is_marked().await?);
+            if state.writes() {
+                writer.write_all().await?;
+                if state == Repair::Due {
+                    tracing::warn!("the servers lacked the release's ACL objects; wrote them again");
+                }
+                state = state.written();
+            }
+            // Read the Secrets again only when something is amiss, because the cluster's audit log records each read.
+            cached = (state == Repair::Intact).then_some(writer);
+            Ok(())
+        };
+        let failure = pass.await.map_err(|error| format!("{:#}", explain(&plan, error))).err();
+        match failure {
+            Some(text) if text != logged => {
+                tracing::warn!("cannot check or repair the ACL objects; retrying: {text}");
+                logged = text;
+            }
+            None if state == Repair::Intact && !std::mem::take(&mut logged).is_empty() => {
+                tracing::info!("the ACL objects are in place");
+            }
+            _ => {}
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+fn explain(plan: &Acls, error: anyhow::Error) -> anyhow::Error {
+    if is_unknown_token(&error) {
+        error.context(format!("the servers do not know the token in {}", plan.token))
+    } else {
+        error
+    }
+}
+
+/// The query that selects the datacenter and namespace of an auth method.
+fn scope(method: &AuthMethod) -> Vec<(&'static str, String)> {
+    let datacenter = method.datacenter.iter().map(|name| ("dc", name.clone()));
+    datacenter.chain((method.namespace != DEFAULT).then(|| ("ns", method.namespace.clone()))).collect()
+}
+
+impl<'a> Writer<'a> {
+    async fn new(cluster: &'a Cluster, plan: &'a Acls) -> Result<Self> {
+        let secrets = &cluster.secrets;
+        let own_token = secrets.token(Some(&plan.token)).await?;
+        let partition = plan.partition.as_deref().unwrap_or(DEFAULT);
+        let consul = cluster.consul(&plan.servers, partition, own_token.clone())?;
+        let at = |key: &str| SecretKey { name: plan.reviewer_secret.clone(), key: key.to_owned() };
+        let reviewer =
+            Reviewer { ca_cert: secrets.read(&at("ca.crt")).await?, jwt: secrets.read(&at("token")).await? };
+        let methods = plan.auth_methods(&cluster.namespace, &reviewer);
+        let mut tokens = Vec::new();
+        for at in plan.components.iter().filter_map(|component| component.token.as_ref()) {
+            tokens.push(secrets.token(Some(at)).await?);
+        }
+        let mark = plan.mark(&methods, &tokens);
+        Ok(Self { cluster, plan, consul, own_token, methods, mark })
+    }
+
+    /// Whether all auth methods carry the mark.
+    async fn is_marked(&self) -> Result<bool> {
+        for method in &self.methods {
+            let path = Path::of("/v1/acl/auth-method/", &method.name);
+            let stored = match self.consul.get::<StoredMethod>(path, &scope(method)).await {
+                // The method's partition or namespace does not exist.
+                Err(error)
+                    if matches!(error.downcast_ref(), Some(ClientError::Status { status: 400, .. })) =>
+                {
+                    None
+                }
+                outcome => outcome?,
+            };
+            if stored.is_none_or(|stored| stored.description != self.mark) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     async fn write_all(&self) -> Result<()> {
         let plan = self.plan;
+        if let Some(partition) = &plan.partition {
+            let consul = self.cluster.consul(&plan.servers, DEFAULT, self.own_token.clone())?;
+            consul.ensure_partition(partition).await?;
+        }
         self.policy(CROSS_NAMESPACE_POLICY, &plan.discovery_rules(), &[]).await?;
         if plan.namespaces_enabled {
             self.namespace(DEFAULT).await?;
@@ -59,12 +156,8 @@ impl Writer<'_> {
         for component in &plan.components {
             self.component(component).await.with_context(|| format!("component {}", component.name))?;
         }
-        let at = |key: &str| SecretKey { name: plan.reviewer_secret.clone(), key: key.to_owned() };
-        let secrets = &self.cluster.secrets;
-        let reviewer =
-            Reviewer { ca_cert: secrets.read(&at("ca.crt")).await?, jwt: secrets.read(&at("token")).await? };
-        for method in plan.auth_methods(&self.cluster.namespace, &reviewer) {
-            self.auth_method(&method).await.with_context(|| format!("auth method {}", method.name))?;
+        for method in &self.methods {
+            self.auth_method(method).await.with_context(|| format!("auth method {}", method.name))?;
         }
         Ok(())
     }
@@ -157,15 +250,18 @@ impl Writer<'_> {
     }
 
     async fn auth_method(&self, method: &AuthMethod) -> Result<()> {
-        let mut scope: Vec<_> = method.datacenter.iter().map(|name| ("dc", name.clone())).collect();
+        let scope = scope(method);
         if method.namespace != DEFAULT {
             self.namespace(&method.namespace).await?;
-            scope.push(("ns", method.namespace.clone()));
         }
         let path = Path::of("/v1/acl/auth-method/", &method.name);
         let exists = self.consul.get::<IgnoredAny>(path.clone(), &scope).await?.is_some();
         self.consul
-            .put(if exists { path } else { "/v1/acl/auth-method".into() }, &scope, &json!(method.body))
+            .put(
+                if exists { path.clone() } else { "/v1/acl/auth-method".into() },
+                &scope,
+                &json!(method.body),
+            )
             .await?;
 
         let of_method = [scope.as_slice(), &[("authmethod", method.name.clone())]].concat();
@@ -178,6 +274,6 @@ impl Writer<'_> {
         for id in delete {
             self.consul.delete(Path::of("/v1/acl/binding-rule/", id), &scope).await?;
         }
-        Ok(())
+        self.consul.put(path, &scope, &method.marked(&self.mark)).await.map(drop)
     }
 }

@@ -1,5 +1,9 @@
 //! The policies, roles, auth methods and binding rules of a release.
 
+mod repair;
+
+pub use repair::Repair;
+
 use super::SecretKey;
 use crate::install::{NamespaceMapping, Servers};
 use serde::{Deserialize, Serialize};
@@ -126,6 +130,15 @@ pub struct AuthMethod {
     pub body: MethodRequest,
     /// The request bodies that write the binding rules.
     pub rules: Vec<BindingRule>,
+}
+
+impl AuthMethod {
+    /// Returns the request body with `mark` as its description.
+    pub fn marked(&self, mark: &str) -> Value {
+        let mut body = serde_json::json!(self.body);
+        body["Description"] = mark.into();
+        body
+    }
 }
 
 /// The body that writes an auth method. It is not `Debug`, because it holds the reviewer's token.
@@ -352,7 +365,7 @@ impl Acls {
     }
 }
 
-/// Returns the binding rules to create and the IDs of obsolete managed rules. User-created rules are left alone.
+/// Returns the binding rules to create and the IDs of obsolete or duplicate managed rules. User-created rules are left alone.
 pub fn rule_changes<'a>(
     wanted: &'a [BindingRule],
     existing: &'a [BindingRule],
@@ -361,9 +374,11 @@ pub fn rule_changes<'a>(
         a.bind_type == b.bind_type && a.bind_name == b.bind_name && a.selector == b.selector
     };
     let create = wanted.iter().filter(|rule| !existing.iter().any(|old| same(rule, old)));
-    let delete = existing
-        .iter()
-        .filter(|old| old.description == MANAGED && !wanted.iter().any(|rule| same(rule, old)))
+    // Concurrent writers may create a rule twice. They all keep the one with the lowest ID.
+    let managed = || existing.iter().filter(|old| old.description == MANAGED);
+    let is_duplicate = |old: &BindingRule| managed().any(|other| same(other, old) && other.id < old.id);
+    let delete = managed()
+        .filter(|old| is_duplicate(old) || !wanted.iter().any(|rule| same(rule, old)))
         .filter_map(|old| old.id.as_deref());
     (create.collect(), delete.collect())
 }

@@ -102,3 +102,53 @@ fn only_managed_rules_are_deleted() {
     let wanted = wanted.map(|rule| BindingRule::deserialize(rule).unwrap());
     assert_eq!(rule_changes(&wanted, &existing), (vec![&wanted[1]], vec!["2"]));
 }
+
+#[test]
+fn of_equal_rules_the_lowest_id_stays() {
+    let rule = |id| BindingRule::deserialize(json!({ "ID": id, "Description": MANAGED })).unwrap();
+    assert_eq!(rule_changes(&[rule("")], &[rule("2"), rule("1"), rule("3")]), (vec![], vec!["2", "3"]));
+}
+
+#[test]
+fn another_install_or_revision_has_another_mark() {
+    let mark = |plan: &Acls, jwt: &str, token: &str| {
+        let reviewer = Reviewer { ca_cert: "ca".to_owned(), jwt: jwt.to_owned() };
+        plan.mark(&plan.auth_methods("mesh", &reviewer), &[types::SecretToken::new(token)])
+    };
+    let own = mark(&plan(), "jwt", "token");
+    assert_eq!(own, mark(&plan(), "jwt", "token"));
+    assert_eq!(methods(&plan())[0].marked(&own)["Description"], own);
+    for other in [
+        mark(&plan(), "new", "token"),
+        mark(&plan(), "jwt", "new"),
+        mark(&Acls { peering: true, ..plan() }, "jwt", "token"),
+        mark(&Acls { anonymous_read: true, ..plan() }, "jwt", "token"),
+        mark(&Acls { pod_selector: Some(String::new()), ..plan() }, "jwt", "token"),
+    ] {
+        assert_ne!(own, other);
+    }
+}
+
+#[test]
+fn a_repair_yields_to_the_job_and_writes_twice() {
+    // A check finds the marks (+) or not (-), and a write succeeds (w) or fails (f).
+    let follow = |checks: &str, failures: usize| {
+        let (mut state, mut done) = (Repair::default(), String::new());
+        for check in checks.chars() {
+            state = state.checked(check == '+');
+            done.push(check);
+            if state.writes() && done.matches('f').count() < failures {
+                done.push('f');
+            } else if state.writes() {
+                done.push('w');
+                state = state.written();
+            }
+        }
+        done
+    };
+    assert_eq!(follow("+-+-+", 0), "+-+-+");
+    assert_eq!(follow("--++", 0), "--w+w+");
+    assert_eq!(follow("---++", 0), "--w-w+w+");
+    assert_eq!(follow("---++", 1), "--f-w+w+");
+    assert_eq!(follow("--+++", 2), "--f+f+w+");
+}
