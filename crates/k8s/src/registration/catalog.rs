@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use http::Method;
 use k8s_core::{
     consul::TxnResponse,
-    install::{CROSS_NAMESPACE_POLICY, NamespaceMapping},
+    install::CROSS_NAMESPACE_POLICY,
     registration::{
         CHECK_TYPE, CatalogInstance, Change, Ledger, Notice, Snapshot, VirtualIps, batches, transaction,
     },
@@ -110,9 +110,8 @@ impl Writer<'_> {
         let mut nodes: Vec<CatalogNode> =
             consul.get("/v1/catalog/nodes", &synthetic).await?.unwrap_or_default();
         nodes.retain(|node| Snapshot::concerns(&cluster.lock(), &node.node, &node.meta));
-        let everywhere = [("ns", "*".to_owned())];
-        let scope =
-            if self.context.install.namespaces == NamespaceMapping::Off { &[] } else { &everywhere[..] };
+        // Even with namespaces off, because earlier values may have left instances in others.
+        let scope = &[("ns", "*".to_owned())];
         let mut reads = stream::iter(nodes)
             .map(|node| async move {
                 let path = Path::of("/v1/catalog/node-services/", &node.node);

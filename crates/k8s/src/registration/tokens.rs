@@ -4,7 +4,7 @@ use super::State;
 use crate::component::Context;
 use anyhow::Result;
 use api_client::Path;
-use k8s_core::{install::NamespaceMapping, registration::LoginToken};
+use k8s_core::registration::LoginToken;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use std::time::Duration;
@@ -39,10 +39,8 @@ pub(super) async fn run(context: &Context, state: &State) {
 
 async fn sweep(context: &Context, state: &State, method: &str, primary: Option<&str>) -> Result<()> {
     let datacenter: Vec<_> = primary.map(|name| ("dc", name.to_owned())).into_iter().collect();
-    let mut query = [&datacenter[..], &[("authmethod", method.to_owned())]].concat();
-    if context.install.namespaces != NamespaceMapping::Off {
-        query.push(("ns", "*".to_owned()));
-    }
+    // Even with namespaces off, because pods may have logged in to others under earlier values.
+    let query = [&datacenter[..], &[("authmethod", method.to_owned()), ("ns", "*".to_owned())]].concat();
     let tokens: Vec<LoginToken> = context.consul.get("/v1/acl/tokens", &query).await?.unwrap_or_default();
     for token in tokens {
         let Some(owner) = token.owner(method, &context.install.partition, primary.is_none()) else {
