@@ -27,6 +27,9 @@ use xds::Xds;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a leader that exits without leaving tries to finish its writes and transfer leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// For how long a server that leaves asks again for its removal.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+const REMOVAL_PAUSE: Duration = Duration::from_millis(100);
 /// How long it then answers the requests of servers that do not know the new leader yet.
 const FORWARDING_GRACE: Duration = Duration::from_millis(500);
 
@@ -133,12 +136,23 @@ impl Agent {
         tracing::info!(server = self.server.is_some(), "starting leave");
         if let Some(server) = &self.server {
             let (raft, own) = (server.consensus.raft(), self.base.server_id);
-            if raft.membership().voters().any(|s| s.id != own) {
+            raft.begin_leave();
+            // The configuration changes by one server at a time, and the leadership may pass to another that is leaving.
+            let give_up = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
+            while raft.membership().voters().any(|s| s.id != own) {
                 self.step_down().await;
-                if let Err(error) = self.service.remove_server(None, self.service.server_token(), own.0).await
-                {
+                let Err(error) = self.service.remove_server(None, self.service.server_token(), own.0).await
+                else {
+                    break;
+                };
+                if tokio::time::Instant::now() >= give_up {
                     tracing::warn!(%error, "failed to remove this server from the Raft configuration");
+                    break;
                 }
+                if raft.membership().servers.iter().all(|s| s.id != own) {
+                    break;
+                }
+                tokio::time::sleep(REMOVAL_PAUSE).await;
             }
         }
         // Agents close their connections to a server that has left.

@@ -76,6 +76,11 @@ fn bind_http(
     Ok((http, unix))
 }
 
+/// Whether `grpc` and `grpc_tls` have the same addresses, which then serve both.
+pub(crate) fn shares_grpc_port(net: &config::settings::NetSettings) -> bool {
+    net.grpc == net.grpc_tls
+}
+
 fn bind_grpc(
     config: &RuntimeConfig,
     tls: &Arc<tls::Tls>,
@@ -85,10 +90,13 @@ fn bind_grpc(
         Bound::Tcp(l) => GrpcListener::Tcp(Box::new(l)),
         Bound::Unix(l) => GrpcListener::Unix(l),
     };
-    let mut out: Vec<GrpcListener> =
-        bind_all("gRPC", &config.net.grpc, config, unix)?.into_iter().map(plain).collect();
+    let (is_shared, mut out) = (shares_grpc_port(&config.net), Vec::new());
+    if !is_shared {
+        out.extend(bind_all("gRPC", &config.net.grpc, config, unix)?.into_iter().map(plain));
+    }
+    let secure = if is_shared { GrpcListener::Both } else { GrpcListener::Secure };
     for listener in bind_all("gRPC with TLS", &config.net.grpc_tls, config, unix)? {
-        out.push(GrpcListener::Secure(Box::new(plain(listener)), tls.clone()));
+        out.push(secure(Box::new(plain(listener)), tls.clone()));
     }
     Ok(out)
 }

@@ -382,6 +382,16 @@ async fn finish(agent: &Arc<Agent>, end: End, signals: &mut Signals) -> i32 {
     code
 }
 
+fn gossip_row(config: &RuntimeConfig) -> &'static str {
+    let dir = config.data_dir.as_ref().filter(|_| !config.gossip.disable_keyring_file);
+    let is_stored = || dir.is_some_and(|dir| dir.join("serf/local.keyring").exists());
+    match config.gossip.encrypt.is_empty() {
+        false => "true",
+        true if is_stored() => "true (stored key)",
+        true => "false",
+    }
+}
+
 fn banner(config: &RuntimeConfig) -> String {
     let ports = &config.net.ports;
     let port = |p: Option<u16>| p.map_or(-1, i64::from);
@@ -412,7 +422,7 @@ fn banner(config: &RuntimeConfig) -> String {
             "Cluster Addr",
             format!("{} (LAN: {}, WAN: {})", config.net.advertise_lan, ports.serf_lan, port(ports.serf_wan)),
         ),
-        ("Gossip Encryption", (!config.gossip.encrypt.is_empty()).to_string()),
+        ("Gossip Encryption", gossip_row(config).to_owned()),
         ("ACL Enabled", config.acl.enabled.to_string()),
         ("ACL Default Policy", config.acl.default_policy.to_string()),
         ("HTTPS TLS", tls_row(&config.tls.https, "")),

@@ -437,6 +437,11 @@ impl RaftHandle {
         Box::pin(async move { self.shared.demote(id).await })
     }
 
+    /// Refuses to be added from now on. Gossip lists a server that leaves as alive for seconds after its removal, and it would get a vote again.
+    pub fn begin_leave(&self) {
+        self.shared.is_leaving.store(true, Ordering::Release);
+    }
+
     /// Removes a member. A leader that is asked to remove itself hands leadership over and answers `NotLeader`: ask the
     /// next one.
     ///

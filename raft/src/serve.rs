@@ -16,7 +16,11 @@ use openraft::{
     storage::Snapshot,
     vote::RaftVote,
 };
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// Delay of a refusal for lack of space, which the leader answers by sending the same data again.
 const NO_ROOM_PAUSE: Duration = Duration::from_millis(500);
@@ -93,6 +97,9 @@ impl Shared {
             },
             Request::Applied => Response::Applied(*self.published.applied.borrow()),
             Request::Admission => self.admit(envelope.from).await,
+            Request::Identify if self.is_leaving.load(Ordering::Acquire) => {
+                Response::Failed("it is leaving".into())
+            }
             Request::Identify => self.identify(envelope.from, None).await,
             Request::ProposeIdentity { term, identity } => {
                 self.identify(envelope.from, Some((term, identity))).await

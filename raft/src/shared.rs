@@ -79,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) newer: Arc<Newer>,
     /// Set while this server, which cannot continue as leader, is transferring leadership.
     pub(crate) handing_over: AtomicBool,
+    /// Whether this server is about to leave, and so may not be added again.
+    pub(crate) is_leaving: AtomicBool,
     /// The servers that have asked to be admitted to replication after starting with an empty disk, and when each last asked.
     pub(crate) askers: parking_lot::Mutex<BTreeMap<ServerId, Instant>>,
     pub(crate) trips: Arc<RoundTrips>,

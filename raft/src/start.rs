@@ -165,6 +165,7 @@ pub(crate) async fn start(
         disk_guard,
         newer,
         handing_over: AtomicBool::new(false),
+        is_leaving: AtomicBool::new(false),
         askers: parking_lot::Mutex::default(),
         trips,
         peer_logs,

@@ -1,6 +1,6 @@
 //! Lists the agent's listen addresses, and detects those that cannot be bound on any host.
 
-use crate::listeners::socket_mode;
+use crate::listeners::{shares_grpc_port, socket_mode};
 use config::{
     settings::{ListenAddr, NetSettings},
     startup::Problem,
@@ -18,7 +18,9 @@ pub(super) fn all(net: &NetSettings, is_server: bool) -> Vec<(&'static str, List
     for (key, addresses) in
         [("http", &net.http), ("https", &net.https), ("grpc", &net.grpc), ("grpc_tls", &net.grpc_tls)]
     {
-        all.extend(addresses.iter().map(|address| (key, address.clone())));
+        if key != "grpc" || !shares_grpc_port(net) {
+            all.extend(addresses.iter().map(|address| (key, address.clone())));
+        }
     }
     all
 }

@@ -395,6 +395,13 @@ fn load_keys(config: &mut DriverConfig) -> Result<bool, StartError> {
                     "keyring doesn't include key provided with -encrypt, using keyring"
                 );
             }
+            if config.keyring.is_none() {
+                tracing::warn!(
+                    cluster = config.pool.as_str(),
+                    file = %path.display(),
+                    "gossip is encrypted with a stored key, although `encrypt` is not set; to join agents without a key, delete this file and restart"
+                );
+            }
             config.keyring = Some(ring);
             Ok(true)
         }

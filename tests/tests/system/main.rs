@@ -68,6 +68,7 @@ mod secure;
 mod secured;
 mod service_graph;
 mod sigkill;
+mod stages;
 mod streams;
 mod tenancy;
 mod tls;

@@ -138,6 +138,39 @@ fn datacenter() -> Result<(Cluster, Certificates, u16)> {
     Ok((cluster, certificates, port))
 }
 
+/// The second stage turns `verify_incoming` and `verify_outgoing` on together.
+#[test]
+fn an_agent_with_a_certificate_talks_to_servers_with_and_without_tls() -> Result<()> {
+    let mut cluster = Cluster::new(3, 0)?;
+    let certificates = Certificates::new(&cluster)?;
+    for name in ["server1", "server2", "server3"] {
+        certificates.install(name, "ca", &["-server"])?;
+    }
+    let lenient = |name| strict(name, "").replace("true", "false");
+    for (number, configs) in [
+        [String::new(), lenient("server2"), lenient("server3")],
+        [strict("server1", ""), lenient("server2"), lenient("server3")],
+        [strict("server1", ""), strict("server2", ""), lenient("server3")],
+    ]
+    .iter()
+    .enumerate()
+    {
+        for (name, config) in ["server1", "server2", "server3"].into_iter().zip(configs) {
+            configure(&mut cluster, name, config)?;
+            cluster.node_mut(name)?.start()?;
+        }
+        cluster.wait_formed(3)?;
+        for node in &cluster.nodes {
+            let path = format!("/v1/kv/{number}-{}", node.name);
+            wait_for("a write", || (node.call("PUT", &path, "v").status == 200).then_some(()))?;
+        }
+        for node in &mut cluster.nodes {
+            node.kill();
+        }
+    }
+    Ok(())
+}
+
 /// Calls the HTTPS API with and without the required certificates.
 fn https(cluster: &Cluster, certificates: &Certificates, port: u16) -> Result<()> {
     certificates.install("cli", "ca", &["-cli"])?;

@@ -3,7 +3,7 @@
 use crate::{
     calls::{CallError, Calls, IdleTimeout},
     link::{Framing, Link},
-    message::{Answer, Frame, Kind, PREFACE, Request, Response, take_frame},
+    message::{Answer, Frame, Kind, PREFACE, Request, Response, put_frame, take_frame},
     transfer::{Incoming, TransferError, WHOLE_BYTES_MAX},
     tunnel::{Tunnel, taken},
 };
@@ -82,10 +82,15 @@ impl Conn {
         to: SocketAddr,
         datacenter: Option<&str>,
     ) -> Result<Tunnel, Refused> {
+        // So `verify_incoming` and `verify_outgoing` can be turned on together, one server at a time.
+        let is_demanded = tls.has_tls_on_demand() && {
+            let probe = refuses_plaintext(net.connect(local, to, CONNECT_LIMIT).await?);
+            tokio::time::timeout(CONNECT_LIMIT, probe).await.map_err(std::io::Error::from)?
+        };
         let stream = net.connect(local, to, CONNECT_LIMIT).await?;
         // A write that the kernel still retransmits after a crash could overtake those of the next run.
         stream.discard_on_close();
-        let secured = tokio::time::timeout(CONNECT_LIMIT, secure(stream, tls, datacenter)).await;
+        let secured = tokio::time::timeout(CONNECT_LIMIT, secure(stream, tls, datacenter, is_demanded)).await;
         Ok(Tunnel { stream: secured.map_err(std::io::Error::from)??, until: None, held: None })
     }
 
@@ -290,13 +295,26 @@ impl Drop for Conn {
     }
 }
 
+/// Sends the offer of fragments, which every release answers unless it closes the connection. No request is put at risk that way.
+async fn refuses_plaintext(mut stream: Box<dyn Stream>) -> bool {
+    let mut offer = BytesMut::from(&PREFACE[..]);
+    put_frame(&mut offer, Kind::Request, 0, &[]);
+    let answered = async {
+        stream.write_all(&offer).await?;
+        stream.flush().await?;
+        stream.read_u8().await
+    };
+    answered.await.is_err()
+}
+
 /// The handshake, where there is one, up to the point where the server has taken our certificate.
 async fn secure(
     stream: Box<dyn Stream>,
     tls: &Tls,
     datacenter: Option<&str>,
+    is_demanded: bool,
 ) -> Result<Box<dyn Stream>, Refused> {
-    let (mut stream, secure) = tls.connect_rpc(stream, datacenter).await?;
+    let (mut stream, secure) = tls.connect_rpc(stream, datacenter, is_demanded).await?;
     if secure {
         taken(&mut stream).await?;
     }
@@ -388,7 +406,7 @@ pub(crate) async fn read_more(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::put_frame;
+    use put_frame;
     use futures_util::FutureExt as _;
 
     #[tokio::test]

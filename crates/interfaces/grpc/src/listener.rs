@@ -26,6 +26,8 @@ pub enum GrpcListener {
     Unix(platform::socket::unix::UnixListener),
     /// TLS over another listener.
     Secure(Box<Self>, Arc<Tls>),
+    /// The same, but it serves plaintext too.
+    Both(Box<Self>, Arc<Tls>),
 }
 
 impl GrpcListener {
@@ -37,13 +39,13 @@ impl GrpcListener {
                 Ok((Box::new(stream), Some(from.ip())))
             }
             Self::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),
-            Self::Secure(listener, _) => Box::pin(listener.accept()).await,
+            Self::Secure(listener, _) | Self::Both(listener, _) => Box::pin(listener.accept()).await,
         }
     }
 
     fn tls(&self) -> Option<Arc<Tls>> {
         match self {
-            Self::Secure(_, tls) => Some(tls.clone()),
+            Self::Secure(_, tls) | Self::Both(_, tls) => Some(tls.clone()),
             Self::Tcp(_) | Self::Unix(_) => None,
         }
     }
@@ -53,6 +55,7 @@ impl GrpcListener {
 pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive, shutdown: Shutdown) {
     let mut connections = JoinSet::new();
     let mut log = runtime::LogThrottle::default();
+    let serves_plaintext = matches!(listener, GrpcListener::Both(..));
     loop {
         let accepted = tokio::select! {
             () = shutdown.wait() => break,
@@ -78,7 +81,7 @@ pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive,
                 connections.spawn(async move {
                     let io = match tls {
                         None => Some((io, router)),
-                        Some(tls) => Box::pin(handshake(&tls, io, router)).await,
+                        Some(tls) => Box::pin(handshake(&tls, io, router, serves_plaintext)).await,
                     };
                     if let Some((io, router)) = io {
                         connection::run(io, router, keepalive, shutdown).await;
@@ -100,12 +103,18 @@ pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive,
 }
 
 /// Performs the TLS handshake. Returns the stream and the services that its client may call, or logs the failure and returns `None`.
-async fn handshake(tls: &Tls, io: Box<dyn Io>, router: Router) -> Option<(Box<dyn Io>, Router)> {
+async fn handshake(
+    tls: &Tls,
+    io: Box<dyn Io>,
+    router: Router,
+    serves_plaintext: bool,
+) -> Option<(Box<dyn Io>, Router)> {
     let accepted = timeout(HANDSHAKE_TIMEOUT, router.handshake(tls.accept_grpc(io))).await;
     let is_peer = matches!(&accepted, Ok(Ok(accepted)) if accepted.is_peer());
     let router = if is_peer { router.restricted_to_peers() } else { router };
     match accepted {
         Ok(Ok(Accepted::Session(session))) => return Some((session, router)),
+        Ok(Ok(Accepted::Plain(io))) if serves_plaintext => return Some((Box::new(io), router)),
         Ok(Ok(Accepted::Plain(_))) => tracing::debug!("a plaintext client connected to the gRPC TLS port"),
         Ok(Err(Refused::Tls(why))) => tracing::warn!("refused a gRPC connection: {why}"),
         Ok(Err(Refused::Io(e))) => tracing::trace!(error = %e, "gRPC client disconnected"),

@@ -212,7 +212,7 @@ async fn secure(
             let is_http2 = session.get_ref().1.alpn_protocol() == Some(b"h2");
             return Some((session, if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 }));
         }
-        Ok(Ok(Accepted::Plain(mut io))) => turn_away(io.as_mut(), NOT_HTTPS).await,
+        Ok(Ok(Accepted::Plain(mut io))) => turn_away(&mut io, NOT_HTTPS).await,
         Ok(Err(Refused::Tls(why))) => {
             // Once for each reason: anyone who can connect could fill the log.
             if shared.refusals.is_news(peer, &why) {

@@ -185,8 +185,13 @@ impl Tls {
         ))
     }
 
-    /// Starts TLS to a server of `datacenter` (`None` for the local one) if `verify_outgoing` requires it. Also returns whether TLS
-    /// is used. The caller sets the deadline.
+    /// Whether this agent sends plaintext, but has what a server with `verify_incoming` asks for.
+    pub fn has_tls_on_demand(&self) -> bool {
+        self.material().rpc_on_demand.is_some()
+    }
+
+    /// Starts TLS to a server of `datacenter` (`None` for the local one) if `verify_outgoing` requires it, or the server demands it.
+    /// Also returns whether TLS is used. The caller sets the deadline.
     ///
     /// # Errors
     /// [`Refused::Tls`] if the server's certificate is unacceptable. If the server rejects the client certificate, a later read fails
@@ -195,9 +200,11 @@ impl Tls {
         &self,
         stream: Box<dyn Stream>,
         datacenter: Option<&str>,
+        is_demanded: bool,
     ) -> Result<(Box<dyn Stream>, bool), Refused> {
         let material = self.material();
-        let Some(config) = material.rpc_client.clone() else { return Ok((stream, false)) };
+        let config = material.rpc_client.as_ref().or(material.rpc_on_demand.as_ref().filter(|_| is_demanded));
+        let Some(config) = config.cloned() else { return Ok((stream, false)) };
         let settings = &material.settings;
         let name =
             datacenter.map_or_else(|| settings.server_name.clone(), |dc| server_name(dc, &settings.domain));

@@ -22,7 +22,7 @@ pub enum Accepted<S> {
     /// An established TLS session.
     Session(Box<TlsStream<Prefixed<S>>>),
     /// The client did not start a TLS handshake.
-    Plain(S),
+    Plain(Prefixed<S>),
 }
 
 impl Tls {
@@ -88,7 +88,7 @@ where
         return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
     }
     if first != [TLS_HELLO] {
-        return Ok(Accepted::Plain(stream));
+        return Ok(Accepted::Plain(Prefixed::new(first.to_vec(), stream)));
     }
     let failed = |e| refusal(&e).map_or(Refused::Io(e), Refused::Tls);
     let hello = LazyConfigAcceptor::new(Acceptor::default(), Prefixed::new(first.to_vec(), stream));

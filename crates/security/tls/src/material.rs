@@ -41,6 +41,8 @@ pub struct Material {
     pub(crate) settings: Settings,
     pub(crate) rpc_server: Option<Arc<ServerConfig>>,
     pub(crate) rpc_client: Option<Arc<ClientConfig>>,
+    /// For servers that refuse plaintext, if this agent has a certificate and does not use TLS otherwise.
+    pub(crate) rpc_on_demand: Option<Arc<ClientConfig>>,
     /// Server configuration for connections that may come through a mesh gateway. It always requires a client certificate. `None` if
     /// the agent has no certificate or no CAs.
     pub(crate) rpc_tunnel: Option<Arc<ServerConfig>>,
@@ -218,6 +220,9 @@ impl Material {
         let rpc_enroll = if accepts_enrollment { rpc.server(&open, clock)? } else { None };
         let rpc_enroll_client =
             if settings.learns { Some(enrollment_client(&settings, &rpc, names, clock)?) } else { None };
+        let rpc_client = rpc.client(&settings.internal_rpc, names, clock)?;
+        let rpc_on_demand =
+            if rpc_client.is_none() && rpc.own.is_some() { rpc.client(&tunnel, names, clock)? } else { None };
         let enrollment = Enrollment {
             authorities: load::authority_texts(&settings.internal_rpc),
             verify_server_hostname: settings.verify_server_hostname,
@@ -226,7 +231,8 @@ impl Material {
             rpc_server: rpc.server(&settings.internal_rpc, clock)?,
             rpc_tunnel,
             tunnel_clients,
-            rpc_client: rpc.client(&settings.internal_rpc, names, clock)?,
+            rpc_client,
+            rpc_on_demand,
             rpc_enroll,
             rpc_enroll_client,
             enrollment,

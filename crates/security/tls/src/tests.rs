@@ -153,7 +153,7 @@ async fn meet(server: &Tls, client: &Tls) -> (Result<Peer, String>, Result<bool,
     };
     let connect = async {
         let (mut stream, secure) =
-            client.connect_rpc(Box::new(Pipe(b)), None).await.map_err(|e| e.to_string())?;
+            client.connect_rpc(Box::new(Pipe(b)), None, false).await.map_err(|e| e.to_string())?;
         if !secure {
             stream.write_all(b"plain").await.map_err(|e| e.to_string())?;
         }

@@ -16,6 +16,11 @@ pub(crate) fn leader<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result
 
 pub(crate) fn peers<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
+        if ctx.params.has("voters") {
+            let voters = ctx.agent().raft_voters().filter(|_| ctx.datacenter().is_none());
+            let refusal = || HttpError::bad_request("only a server answers `voters`, and only without `dc`");
+            return Ok(string_list(&voters.ok_or_else(refusal)?));
+        }
         let peers = ctx.agent().raft_peers(ctx.datacenter().as_deref()).await?;
         Ok(string_list(&peers))
     })
