@@ -52,6 +52,8 @@ global:
     # Or use this key, from `praetor keygen`.
     secretName: ""
     secretKey: ""
+    # A running release passes through accept and send on its way to enforce. See docs/how-to/kubernetes-operations.md.
+    stage: enforce
 
   tls:
     # Encrypt HTTP, gRPC and RPC.
@@ -60,7 +62,9 @@ global:
     enableAutoEncrypt: false
     serverAdditionalDNSSANs: []
     serverAdditionalIPSANs: []
-    # Require and verify TLS between agents. Turn it off while adding TLS to a running datacenter.
+    # enforce, or permissive, in which agents serve plaintext too, whatever `verify` and `httpsOnly` say. A running release passes through it.
+    stage: enforce
+    # Require and verify TLS between agents.
     verify: true
     # Close the plain HTTP port, 8500.
     httpsOnly: true
@@ -77,6 +81,8 @@ global:
   acls:
     # Enable ACLs with default deny, and create the policies and auth methods of all components.
     manageSystemACLs: false
+    # enforce, or permissive, in which pods log in but the default is to allow everything. A running release passes through it.
+    stage: enforce
     logLevel: ""
     # The management token. Default: Secret <name>-bootstrap-acl-token. It is generated if the Secret lacks it,
     # except with external servers.
@@ -99,6 +105,13 @@ global:
     nodeSelector: null
     # For that pod and the pod of the ACL job.
     annotations: null
+
+  # What an upgrade or a rollback refuses before it changes anything.
+  upgradeChecks:
+    # A change that would split the agents or lose the quorum.
+    servers: true
+    # Enforcing ACLs or TLS while proxies run that would then miss every change.
+    proxies: true
 
   peering:
     # Install the PeeringAcceptor and PeeringDialer resources and their controller. Requires tls and meshGateway.

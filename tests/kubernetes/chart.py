@@ -160,7 +160,7 @@ def rendered_hooks_are_those_that_argo_cd_runs_with_each_sync() -> None:
     # A single Argo CD hook would make Argo CD ignore all Helm hooks.
     equal([kind for kind, annotations in annotated if "argocd.argoproj.io/hook" in annotations], [])
     hooks = [(kind, annotations) for kind, annotations in annotated if "helm.sh/hook" in annotations]
-    equal({annotations["helm.sh/hook"] for _, annotations in hooks}, {"pre-install,pre-upgrade", "post-install,post-upgrade"})
+    equal({annotations["helm.sh/hook"] for _, annotations in hooks}, {"pre-install,pre-upgrade,pre-rollback", "post-install,post-upgrade"})
     equal({kind for kind, annotations in hooks if "hook-succeeded" in annotations["helm.sh/hook-delete-policy"]}, {"Job"})
 
 
@@ -178,7 +178,7 @@ def a_rendered_job_that_changes_gets_a_new_name() -> None:
 def jobs_read_only_the_secrets_that_they_name() -> None:
     for job in ("prepare", "server-acl-init", "federation"):
         for rule in everything().get("Role", job)["rules"]:
-            expect(rule["verbs"] == ["create"] or rule["resourceNames"], f"{job}: {rule}")
+            expect(rule["verbs"] == ["create"] or rule["resources"] == ["pods"] or rule["resourceNames"], f"{job}: {rule}")
     readable = everything().get("Role", "federation")["rules"][0]["resourceNames"]
     expect("consul-bootstrap-acl-token" not in readable, "the federation job can read the management token")
 
@@ -257,6 +257,28 @@ def only_the_controller_of_a_secondary_logs_in_at_the_primary() -> None:
     equal(release.plan("acls")["token"], {"name": "consul-federation", "key": "replicationToken"})
     script = release.get("StatefulSet", "server")["spec"]["template"]["spec"]["containers"][0]["command"][-1]
     expect("-config-dir=/consul/userconfig/consul-federation" in script and "initial_management" not in script, script)
+
+
+@test
+def each_stage_configures_the_agents_and_tells_the_check() -> None:
+    def rendered(flat: dict[str, Json]) -> tuple[Json, Json]:
+        on = {"global.name": "consul", "global.gossipEncryption.autoGenerate": True, "global.tls.enabled": True, "global.acls.manageSystemACLs": True}
+        release = Rendered(nested(on | flat))
+        stages = release.plan("prepare")["change"]["server"]
+        annotations = release.get("StatefulSet", "server")["spec"]["template"]["metadata"]["annotations"]
+        equal(json.loads(annotations["consul.hashicorp.com/stages"]), stages)
+        return stages, release.file("server-config", "agent.json")
+
+    stages, agent = rendered({"global.gossipEncryption.stage": "accept", "global.tls.stage": "permissive", "global.acls.stage": "permissive"})
+    equal(stages, {"gossip": "accept", "tls": "permissive", "acls": "permissive"})
+    equal([agent["encrypt_verify_incoming"], agent["encrypt_verify_outgoing"], agent["acl"]["default_policy"]], [False, False, "allow"])
+    equal([agent["ports"][name] for name in ("http", "https", "grpc", "grpc_tls")], [8500, 8501, 8502, 8502])
+    expect("internal_rpc" not in agent["tls"], f"{agent['tls']}")
+    stages, agent = rendered({})
+    equal(stages, {"gossip": "enforce", "tls": "enforce", "acls": "enforce"})
+    equal([agent["ports"]["http"], agent["ports"]["grpc"], agent["acl"]["default_policy"], "encrypt_verify_incoming" in agent], [-1, -1, "deny", False])
+    relaxed = {"encrypt_verify_incoming": False, "acl": {"default_policy": "allow"}}
+    equal(rendered({"server.extraConfig": relaxed, "global.tls.verify": False})[0], {"gossip": "send", "tls": "unverified", "acls": "permissive"})
 
 
 @test

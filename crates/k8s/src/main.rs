@@ -23,6 +23,7 @@ mod pages;
 mod program;
 mod registration;
 mod resources;
+mod server_stop;
 mod setup;
 mod sidecar;
 mod sync;
@@ -56,6 +57,8 @@ enum Command {
     CniProbe(cni::plugin::Probe),
     #[command(hide = true)]
     CniReady(cni::readiness::Args),
+    #[command(hide = true)]
+    ServerStop(server_stop::Args),
 }
 
 async fn run(command: Command) -> Result<()> {
@@ -73,6 +76,7 @@ async fn run(command: Command) -> Result<()> {
         Command::ConnectInit => sidecar::init().await,
         Command::Sidecar => sidecar::run().await,
         Command::Cni(args) => cni::run(args).await,
+        Command::ServerStop(args) => server_stop::run(args).await,
         Command::CniProbe(args) => cni::plugin::probe(&args),
         Command::CniReady(args) => cni::readiness::run(args).await,
     }

@@ -4,6 +4,7 @@ mod acl;
 mod federation;
 mod prepare;
 mod secrets;
+mod stages;
 mod uninstall;
 
 use crate::{

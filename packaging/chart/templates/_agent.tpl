@@ -13,7 +13,7 @@
       "retry_interval" "5s" "ports" $ports -}}
 
 {{- if $g.tls.enabled -}}
-  {{- $_ := mergeOverwrite $ports (dict "https" 8501 "http" (ternary -1 8500 $g.tls.httpsOnly) "grpc" -1 "grpc_tls" $grpc) -}}
+  {{- $_ := mergeOverwrite $ports (dict "https" 8501 "http" (ternary -1 8500 $g.tls.httpsOnly) "grpc" (ternary $grpc -1 (eq $g.tls.stage "permissive")) "grpc_tls" $grpc) -}}
   {{- $defaults := dict "ca_file" "/consul/tls/ca/tls.crt" -}}
   {{- $tls := dict "defaults" $defaults -}}
   {{- if or $server (not $g.tls.enableAutoEncrypt) -}}
@@ -31,8 +31,12 @@
   {{- $_ := set $c "tls" $tls -}}
 {{- end -}}
 
+{{- if and $d.gossipKey (ne $g.gossipEncryption.stage "enforce") -}}
+  {{- $_ := merge $c (dict "encrypt_verify_incoming" false "encrypt_verify_outgoing" (eq $g.gossipEncryption.stage "send")) -}}
+{{- end -}}
+
 {{- if $d.acls -}}
-  {{- $_ := set $c "acl" (dict "enabled" true "default_policy" "deny" "down_policy" "extend-cache") -}}
+  {{- $_ := set $c "acl" (dict "enabled" true "default_policy" (ternary "allow" "deny" (eq $g.acls.stage "permissive")) "down_policy" "extend-cache") -}}
 {{- end -}}
 {{- with $g.federation.primaryDatacenter }}{{ $_ := set $c "primary_datacenter" . }}{{ end -}}
 
@@ -50,8 +54,9 @@
   {{- $count := int ($own.bootstrapExpect | default $own.replicas) -}}
   {{- $limits := $own.limits.requestLimits -}}
   {{- $_ := set $ports "serf_lan" $own.ports.serflan.port -}}
-  {{- /* A server that restarts keeps its vote, so the quorum never shrinks during an upgrade. */ -}}
-  {{- $_ := mergeOverwrite $c (dict "server" true "bootstrap_expect" $count "leave_on_terminate" false "enable_debug" $own.enableAgentDebug
+  {{- /* A server that restarts keeps its vote, so the quorum never shrinks during an upgrade. One that is removed for good gets SIGINT. */ -}}
+  {{- $_ := mergeOverwrite $c (dict "server" true "bootstrap_expect" $count "leave_on_terminate" false "skip_leave_on_interrupt" false
+        "enable_debug" $own.enableAgentDebug
         "autopilot" (dict "min_quorum" (add1 (div $count 2)))
         "connect" (dict "enabled" $own.connect "enable_mesh_gateway_wan_federation" $g.federation.enabled)
         "limits" (dict "request_limits" (dict "mode" $limits.mode "read_rate" $limits.readRate "write_rate" $limits.writeRate))) -}}
@@ -81,6 +86,29 @@
 {{- dict "agent.json" (toPrettyJson $c) "extra.json" $extra | toYaml -}}
 {{- end -}}
 
+{{/* (dict root agent): the stages of the features that the chart has turned on, as JSON. `extraConfig` may have changed them. */}}
+{{- define "consul.agentStages" -}}
+{{- $g := (include "consul.values" .root | fromJson).global -}}
+{{- $d := include "consul.derived" .root | fromJson -}}
+{{- $files := include "consul.agentConfig" . | fromYaml -}}
+{{- $own := get $files "agent.json" | fromJson -}}
+{{- $extra := get $files "extra.json" | fromJson -}}
+{{- $stages := dict "gossip" "off" "tls" "off" "acls" "off" -}}
+{{- if $d.gossipKey -}}
+  {{- $incoming := dig "encrypt_verify_incoming" (dig "encrypt_verify_incoming" true $own) $extra -}}
+  {{- $outgoing := dig "encrypt_verify_outgoing" (dig "encrypt_verify_outgoing" true $own) $extra -}}
+  {{- $_ := set $stages "gossip" (ternary "accept" (ternary "send" "enforce" (not $incoming)) (not $outgoing)) -}}
+{{- end -}}
+{{- if $g.tls.enabled -}}
+  {{- $outgoing := dig "tls" "internal_rpc" "verify_outgoing" (dig "tls" "defaults" "verify_outgoing" (dig "verify_outgoing" $g.tls.verify $extra) $extra) $extra -}}
+  {{- $_ := set $stages "tls" (ternary (ternary "permissive" "unverified" (eq $g.tls.stage "permissive")) "enforce" (not $outgoing)) -}}
+{{- end -}}
+{{- if $d.acls -}}
+  {{- $_ := set $stages "acls" (ternary "permissive" "enforce" (eq (dig "acl" "default_policy" $own.acl.default_policy $extra) "allow")) -}}
+{{- end -}}
+{{- toJson $stages -}}
+{{- end -}}
+
 {{/* (dict root agent): the Secret keys that an agent's configuration includes, by file name, as JSON. */}}
 {{- define "consul.agentSecrets" -}}
 {{- $d := include "consul.derived" .root | fromJson -}}
@@ -105,14 +133,23 @@ done
 {{- range $name, $_ := include "consul.agentSecrets" . | fromJson }}
 printf '{{ if eq $name "encrypt" }}{"encrypt": "%s"}{{ else }}{"acl": {"tokens": {"{{ $name }}": "%s"}}}{{ end }}' "$(cat /consul/secrets/{{ $name }})" >/consul/run/chart-{{ $name }}.json
 {{- end }}
+{{- /* A stored keyring outlives the setting. It is deleted only if it came from this chart, and no other setting has a key. */}}
+{{- if (include "consul.derived" .root | fromJson).gossipKey }}
+true >/consul/data/chart-gossip-key || true
+{{- else }}
+if [ -e /consul/data/chart-gossip-key ] && ! grep -qsE '(^|[^_[:alnum:]])encrypt"? *[:=]' /consul/run/extra.json /consul/userconfig/*/*; then
+  rm -f /consul/data/serf/*.keyring /consul/data/chart-gossip-key
+fi
+{{- end }}
 set -- -config-dir=/consul/run
 {{- range (get .root.Values .agent).extraVolumes }}{{ if .load }} -config-dir=/consul/userconfig/{{ .name }}{{ end }}{{ end }}
 {{- end -}}
 
 {{/* (dict root agent): the annotations of an agent's pod, as JSON. */}}
 {{- define "consul.agentAnnotations" -}}
-{{- $g := .root.Values.global -}}
-{{- $annotations := dict "consul.hashicorp.com/config-checksum" (include "consul.agentConfig" . | sha256sum) -}}
+{{- $g := (include "consul.values" .root | fromJson).global -}}
+{{- $annotations := dict "consul.hashicorp.com/config-checksum" (include "consul.agentConfig" . | sha256sum)
+      "consul.hashicorp.com/stages" (include "consul.agentStages" .) -}}
 {{- if and $g.metrics.enabled $g.metrics.enableAgentMetrics -}}
   {{- $https := and $g.tls.enabled $g.tls.httpsOnly -}}
   {{- $_ := merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/path" "/v1/agent/metrics"
@@ -147,8 +184,28 @@ readinessProbe:
   periodSeconds: 1
   timeoutSeconds: 5
   failureThreshold: 3
-  {{- /* A server that lost its volume votes within 3.5 s of its predecessor's end, or 1.5 s of catching up. If it were ready earlier, the next one could be evicted. */}}
-  successThreshold: {{ ternary 5 1 (eq .agent "server") }}
+{{- if eq .agent "server" }}
+{{- /*
+If a server were ready before it votes at its present address, the next one could be evicted. One that has been in step with a leader for
+90 s without a vote is meant to have none: a read replica, a spare in its zone, or one that waits for more of its version.
+*/}}
+startupProbe:
+  exec:
+    command:
+      - /bin/sh
+      - -c
+      - |
+        get() { curl -fsSk --noproxy '*' -m 2 "{{ ternary "https://localhost:8501" "http://localhost:8500" $tls }}/v1/$1"; }
+        own=${{ ternary "HOST_IP" "POD_IP" $own.exposeGossipAndRPCPorts }}
+        get 'status/peers?voters' | grep -qF -e "\"$own:" -e "[$own]:" && exit
+        get catalog/service/readiness-probe >/dev/null || { rm -f /tmp/in-step; exit 1; }
+        [ -s /tmp/in-step ] || date +%s >/tmp/in-step
+        echo "this server does not vote yet"
+        [ $(($(date +%s) - $(cat /tmp/in-step))) -ge 90 ]
+  periodSeconds: 1
+  timeoutSeconds: 5
+  failureThreshold: 2147483647
+{{- end }}
 {{- end }}
 volumeMounts:
   - {name: {{ .data }}, mountPath: /consul/data}

@@ -7,6 +7,11 @@
 {{- range list $v.server $v.client $v.ui $v.connectInject $v.syncCatalog $v.meshGateway -}}
   {{- include "consul.inherit" (list . "enabled" $g.enabled) -}}
 {{- end -}}
+{{- /* `helm upgrade --reuse-values` ignores the defaults of a newer chart. */ -}}
+{{- range list $g.gossipEncryption $g.tls $g.acls }}{{ $_ := set . "stage" (.stage | default "enforce") }}{{ end -}}
+{{- $_ := set $g "upgradeChecks" ($g.upgradeChecks | default dict) -}}
+{{- range list "servers" "proxies" }}{{ include "consul.inherit" (list $g.upgradeChecks . true) }}{{ end -}}
+{{- if eq $g.tls.stage "permissive" }}{{ $_ := set $g.tls "verify" false }}{{ $_ := set $g.tls "httpsOnly" false }}{{ end -}}
 {{- $redirect := $v.connectInject.transparentProxy.defaultEnabled -}}
 {{- include "consul.inherit" (list $v.dns "enabled" $redirect) -}}
 {{- include "consul.inherit" (list $v.dns "enableRedirection" $redirect) -}}
@@ -30,7 +35,7 @@
 {{- define "consul.foreignGlobals" -}}
 {{- $known := list "enabled" "name" "datacenter" "domain" "logLevel" "logJSON" "image" "imageK8S" "imageConsulDataplane" "imagePullPolicy"
       "imagePullSecrets" "extraLabels" "recursors" "enableConsulNamespaces" "adminPartitions" "gossipEncryption" "tls" "acls"
-      "federation" "metrics" "openshift" "peering" "meshProxy" -}}
+      "federation" "metrics" "openshift" "peering" "meshProxy" "upgradeChecks" -}}
 {{- $ignored := .Files.Lines "ignored.txt" -}}
 {{- $foreign := list -}}
 {{- range keys .Values.global | sortAlpha -}}
@@ -187,6 +192,8 @@ Names and settings that several templates derive from the values, as JSON:
 {{/* The agents' settings stay out: extraConfig may hold secrets, and a change must not restart the controller. */}}
 {{- $values := omit $v "server" "client" "ui" -}}
 {{- $_ := set $values.global "extraLabels" (include "consul.merged" (dict "root" $ "values" (list $g.extraLabels)) | fromJson) -}}
+{{- $_ := unset $values.global "upgradeChecks" -}}
+{{- $_ := unset $values.global.gossipEncryption "stage" -}}
 {{- $_ := set $values "server" (pick $v.server "enabled") -}}
 {{- $_ := set $values "client" (pick $v.client "enabled") -}}
 {{- set $install "values" $values | toPrettyJson -}}

@@ -1,4 +1,4 @@
-{{- /* Before an install or upgrade: creates the Secrets that are missing, and checks external servers. */}}
+{{- /* Before an install, upgrade or rollback: refuses an unsafe change, creates the Secrets that are missing, and checks external servers. */}}
 {{- $v := include "consul.values" . | fromJson }}
 {{- $d := include "consul.derived" . | fromJson }}
 {{- $g := $v.global }}
@@ -68,10 +68,28 @@
   {{- range . }}{{ $read = append $read .name }}{{ end }}
 {{- end }}
 
+{{- $checks := $g.upgradeChecks }}
+{{- $everywhere := false }}
+{{- if and (or $v.server.enabled $v.client.enabled) (or $checks.servers $checks.proxies) }}
+  {{- $change := dict "selector" (printf "app=consul,release=%s,component in (server,client)" .Release.Name)
+        "replicas" (ternary (int $v.server.replicas) 0 $v.server.enabled) "checksServers" $checks.servers }}
+  {{- range $agent := list "server" "client" }}
+    {{- if (get $v $agent).enabled }}{{ $_ := set $change $agent (include "consul.agentStages" (dict "root" $ "agent" $agent) | fromJson) }}{{ end }}
+  {{- end }}
+  {{- $everywhere = and $checks.proxies $v.server.enabled $v.connectInject.enabled (or $d.acls $g.tls.enabled) }}
+  {{- if $everywhere }}{{ $_ := set $change "proxies" $d.servers }}{{ end }}
+  {{- $_ := set $plan "change" $change }}
+  {{- $more = printf "%s\n%s" $more `- {apiGroups: [""], resources: [pods], verbs: [list]}` }}
+{{- end }}
+
 {{- if $plan }}
-{{- $hook := "pre-install,pre-upgrade" }}
+{{- $hook := "pre-install,pre-upgrade,pre-rollback" }}
 {{ include "consul.serviceAccount" (dict "root" . "component" "prepare" "hook" $hook) }}
-{{- if or $read $write }}
+{{- if $everywhere }}
+---
+{{ include "consul.role" (dict "root" . "component" "prepare" "hook" $hook "cluster" true "rules" `- {apiGroups: [""], resources: [pods], verbs: [list]}`) }}
+{{- end }}
+{{- if or $read $write $more }}
 ---
 {{ include "consul.role" (dict "root" . "component" "prepare" "hook" $hook
       "rules" (printf "%s\n%s" (include "consul.secretRules" (dict "read" $read "write" $write)) $more)) }}

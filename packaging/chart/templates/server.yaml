@@ -10,6 +10,10 @@
 {{- $agent := dict "root" . "agent" "server" "data" $data "certificate" $tls.enabled }}
 {{ include "consul.serviceAccount" (dict "root" . "component" "server" "settings" $s) }}
 ---
+# A server that stops asks whether it is removed for good.
+{{ include "consul.role" (dict "root" . "component" "server"
+      "rules" (printf `- {apiGroups: [apps], resources: [statefulsets/scale], verbs: [get], resourceNames: [%s-server]}` $d.full)) }}
+---
 apiVersion: v1
 kind: ConfigMap
 {{ include "consul.metadata" (dict "root" . "component" "server" "name" "server-config") }}
@@ -46,7 +50,13 @@ kind: Service
 spec:
   selector: {{- include "consul.selector" $this | nindent 4 }}
   ports:
-    - {name: {{ ternary "https" "http" $tls.enabled }}, port: {{ ternary 8501 8500 $tls.enabled }}}
+    {{- /* A named port leads only to the pods that have it, which matters while TLS is turned on or off. */}}
+    {{- if or (not $tls.enabled) (eq $tls.stage "permissive") }}
+    - {name: http, port: 8500, targetPort: http}
+    {{- end }}
+    {{- if $tls.enabled }}
+    - {name: https, port: 8501, targetPort: https}
+    {{- end }}
     - {name: grpc, port: 8502}
 {{- with $s.exposeService }}
 {{- if .enabled }}
@@ -108,6 +118,10 @@ spec:
             - -ec
             - |
               {{- include "consul.agentScript" $agent | nindent 14 }}
+              # `praetor k8s recover` has left this server out, and lets it join again without its data.
+              if [ -e /consul/data/raft/rejoin ] && ls /consul/data/raft/raft/left-out-* >/dev/null 2>&1; then
+                mv /consul/data/raft "/consul/data/raft.left-out-$(date +%s)"
+              fi
               # A server that could join itself would stop looking for the others.
               for peer in{{ range until (int $s.replicas) }} {{ $d.full }}-server-{{ . }}{{ end }}; do
                 [ "$peer" = "$POD_NAME" ] || set -- "$@" "-retry-join=$peer.{{ $d.full }}-server.$POD_NAMESPACE.svc:{{ $serf }}"
@@ -132,9 +146,8 @@ spec:
           {{- if $s.snapshotAgent.enabled }}
             {{- $preStop = append $preStop (include "consul.snapshotPreStop" .) }}
           {{- end }}
-          {{- with $preStop }}
-          lifecycle: {preStop: {exec: {command: [/bin/sh, -c, {{ join "; " . | quote }}]}}}
-          {{- end }}
+          {{- $leave := printf `if [ "$(praetor-k8s server-stop "$POD_NAME")" = leave ]; then kill -INT 1; while kill -0 1; do sleep 1; done; fi` }}
+          lifecycle: {preStop: {exec: {command: [/bin/sh, -c, {{ append $preStop $leave | join "; " | quote }}]}}}
         {{- if $s.snapshotAgent.enabled }}
         {{- include "consul.snapshotContainer" $agent | nindent 8 }}
         {{- end }}

@@ -5,6 +5,7 @@
 pub mod acl;
 pub mod certificate;
 pub mod federation;
+pub mod stages;
 
 use crate::install::{Log, Servers};
 use serde::Deserialize;
@@ -43,10 +44,12 @@ impl fmt::Display for SecretKey {
     }
 }
 
-/// The plan of the job that runs before an install or upgrade.
+/// The plan of the job that runs before an install, upgrade or rollback.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Prepare {
+    /// What changes for the agents, if the release has any.
+    pub change: Option<stages::Change>,
     /// Secrets that the user provides, by the chart value that names them.
     pub required: BTreeMap<String, SecretKey>,
     /// The CA, if the job creates it or signs with it.

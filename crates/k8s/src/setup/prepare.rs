@@ -1,4 +1,4 @@
-//! The job before an install or upgrade: creates missing Secrets and checks external servers.
+//! The job before an install, upgrade or rollback: refuses an unsafe change, creates missing Secrets and checks external servers.
 
 use super::{Cluster, retry, retry_outage, secrets::Secrets};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -30,6 +30,9 @@ pub(super) async fn run((cluster, plan): (Cluster, Prepare)) -> Result<()> {
 }
 
 async fn prepare(cluster: &Cluster, plan: &Prepare) -> Result<()> {
+    if let Some(change) = &plan.change {
+        super::stages::check(cluster, change).await?;
+    }
     let secrets = &cluster.secrets;
     for (value, at) in &plan.required {
         secrets.read(at).await.with_context(|| format!("chart value {value}"))?;
