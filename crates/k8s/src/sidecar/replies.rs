@@ -70,7 +70,7 @@ impl Replies {
                 self.rejected.insert(type_url, message.chars().take(ERROR_CHARS_MAX).collect());
             }
             None if !response_nonce.is_empty() && type_url.ends_with(".Secret") => {
-                drop(self.rejected.remove(&type_url))
+                self.rejected.remove(&type_url);
             }
             _ => {}
         }
