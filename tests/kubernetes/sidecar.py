@@ -479,6 +479,16 @@ def check_stale_configuration(d: Deployment) -> None:
     reports("login-refused", "logging in")
     (d.dir / "ledger.jwt").write_bytes(jwt(d, "web"))
     reports("denied", "service:write", seconds=2)
+    # A token that does not suffice is replaced, in a running sidecar and in one that starts.
+    (d.dir / "ledger.jwt").write_bytes(jwt(d, "ledger"))
+    recovers()
+    pod.terminate()
+    assert pod.exit_status() == 0
+    (d.dir / "ledger.jwt").write_bytes(jwt(d, "web"))
+    pod.start_sidecar()
+    wait_for("the sidecar has logged in as web", pod.tokens)
+    (d.dir / "ledger.jwt").write_bytes(jwt(d, "ledger"))
+    wait_for("the sidecar is ready with a new token", lambda: pod.status() == "200")
     pod.terminate()
     assert pod.exit_status() == 0
 

@@ -9,7 +9,7 @@ use k8s_core::sidecar::{
     proxy::{Listing, Proxy},
     report::Cause,
 };
-use poll::{Pace, Poller};
+use poll::{Backoff, Pace, Poller};
 use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
@@ -29,18 +29,47 @@ const CHECK_GAP: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum time until the next check after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two logins whose tokens do not suffice.
+const RENEWAL: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
+
+/// Replaces a token that may lack permissions. A token keeps the identity and namespace of its login, which are outdated if it
+/// preceded a change of the auth method, as during an upgrade or after a restore.
+struct Renewal {
+    backoff: Backoff,
+    due: Instant,
+}
+
+impl Renewal {
+    fn new() -> Self {
+        let mut backoff = RENEWAL;
+        Self { due: Instant::now() + backoff.advance(), backoff }
+    }
+
+    /// Logs out if that is due, so that the next request logs in again.
+    async fn attempt(&mut self, pod: &Pod) {
+        if Instant::now() >= self.due {
+            pod.consul.logout().await;
+            self.due = Instant::now() + self.backoff.advance();
+        }
+    }
+}
 
 /// Logs in and waits until the pod has a registered proxy that its token is authorized for. Retries forever.
 pub(super) async fn wait(pod: &Pod) -> Result<Proxy> {
     tracing::info!(node = pod.node, "waiting for the controller to register this pod");
     let (mut poller, started) = (Poller::new(PACE, rand::random()), Instant::now());
     let mut logged: Option<(String, Instant)> = None;
+    let mut renewal = Renewal::new();
     loop {
         let requested_at = Instant::now();
         let (reason, pause) = match read(pod, poller.after()).await {
             Ok((None, index)) => {
                 let reason = (started.elapsed() >= PACE.wait).then(|| not_registered(pod));
-                (reason, poller.answered(index, requested_at.elapsed()).pause)
+                let pause = poller.answered(index, requested_at.elapsed()).pause;
+                if reason.is_some() {
+                    renewal.attempt(pod).await;
+                }
+                (reason, pause)
             }
             Ok((Some(proxy), _)) => match may_run(pod, &proxy).await {
                 Ok(true) => {
@@ -48,7 +77,10 @@ pub(super) async fn wait(pod: &Pod) -> Result<Proxy> {
                     pod.share_proxy_id(proxy.id())?;
                     return Ok(proxy);
                 }
-                Ok(false) => (Some(wrong_identity(&proxy)), poller.failed()),
+                Ok(false) => {
+                    renewal.attempt(pod).await;
+                    (Some(wrong_identity(&proxy)), poller.failed())
+                }
                 Err(error) => (Some(explain(&error)), poller.failed()),
             },
             Err(error) => (Some(explain(&error)), poller.failed()),
@@ -63,11 +95,13 @@ pub(super) async fn wait(pod: &Pod) -> Result<Proxy> {
     }
 }
 
-/// Polls the registration, logging in again if the token was deleted. Returns a description of the first change that requires a proxy
-/// restart.
+/// Polls the registration, logging in again if the token was deleted or its successor does not suffice. Returns a description of the
+/// first change that requires a proxy restart.
 pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy) -> String {
     let pod = &sidecar.pod;
     let mut token = pod.consul.token().await.ok();
+    // Set while the token of a later login is not known to suffice.
+    let mut renewal = None;
     loop {
         sleep(CHECK_GAP).await;
         let interval = if sidecar.api_failures.outage().is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
@@ -93,6 +127,14 @@ pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy) -> String {
             tracing::info!("the ACL token was deleted or has expired; logged in again");
             // Reconnect, because the open xDS stream still carries the old token.
             sidecar.channel.disconnect().await;
+            renewal.get_or_insert_with(Renewal::new);
+        }
+        if let Some(pending) = &mut renewal {
+            match may_run(pod, proxy).await {
+                Ok(true) => renewal = None,
+                Ok(false) => pending.attempt(pod).await,
+                Err(error) => tracing::warn!("checking the new token failed: {}", explain(&error)),
+            }
         }
     }
 }
