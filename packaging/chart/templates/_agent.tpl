@@ -168,6 +168,10 @@ env:
   {{- if $tls }}
   - {name: CONSUL_HTTP_ADDR, value: "https://localhost:8501"}
   - {name: CONSUL_CACERT, value: /consul/tls/ca/tls.crt}
+  {{- if not .certificate }}
+  {{- /* With auto-encrypt, the mesh CA has signed the agent's certificate. Commands in the pod reach it over loopback. */}}
+  - {name: CONSUL_HTTP_SSL_VERIFY, value: "false"}
+  {{- end }}
   {{- end }}
   {{- range $name, $value := $own.extraEnvironmentVars }}
   - {name: {{ quote $name }}, value: {{ quote $value }}}

@@ -79,8 +79,11 @@ pub struct Stages {
 #[derive(Clone, Copy, Debug)]
 pub struct Agent {
     stages: Stages,
-    is_server: bool,
+    /// `None` for a client agent.
+    ordinal: Option<usize>,
     is_ready: bool,
+    /// Whether it waits for a node or an image, as a server that was never started does.
+    is_pending: bool,
     /// Whether it is from a chart without stages. Such a server does not leave when it is removed.
     is_earlier: bool,
 }
@@ -106,8 +109,12 @@ impl Agent {
             tls: if volumes().any(|volume| volume.name == "ca") { Tls::Enforce } else { Tls::Off },
             acls: if has_secret("agent") { Acls::Enforce } else { Acls::Off },
         });
-        let is_server = pod.metadata.labels.as_ref()?.get("component")? == "server";
-        Some(Self { stages, is_server, is_ready: is_ready(pod), is_earlier: stated.is_none() })
+        let ordinal = match pod.metadata.labels.as_ref()?.get("component")? == "server" {
+            true => Some(pod.metadata.name.as_ref()?.rsplit('-').next()?.parse().ok()?),
+            false => None,
+        };
+        let is_pending = pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Pending"));
+        Some(Self { stages, ordinal, is_ready: is_ready(pod), is_pending, is_earlier: stated.is_none() })
     }
 }
 
@@ -147,6 +154,8 @@ pub enum Obstacle {
     Acls,
     /// Servers of an earlier chart would be removed without leaving.
     Shrinks(usize),
+    /// Too few of the servers that would remain are ready.
+    Unready,
     /// These pods would miss every further change.
     Proxies(Vec<String>),
 }
@@ -177,14 +186,21 @@ impl Change {
         }) {
             all.push(Obstacle::Tls);
         }
-        let servers = Vec::from_iter(agents.iter().filter(|agent| agent.is_server));
-        if self.server.is_some()
-            && self.replicas < servers.len()
-            && servers.iter().any(|agent| agent.is_earlier)
-        {
-            all.push(Obstacle::Shrinks(servers.len()));
-        }
+        all.extend(self.server.and_then(|_| self.shrinking(agents)));
         all
+    }
+
+    fn shrinking(&self, agents: &[Agent]) -> Option<Obstacle> {
+        let servers = || agents.iter().filter_map(|agent| Some((agent.ordinal?, agent)));
+        let removed = || servers().filter(|(ordinal, agent)| *ordinal >= self.replicas && !agent.is_pending);
+        let last = removed().map(|(ordinal, _)| ordinal).max()?;
+        if removed().any(|(_, agent)| agent.is_earlier && agent.is_ready) {
+            return Some(Obstacle::Shrinks(last + 1));
+        }
+        // A server that is down cannot leave, and keeps its vote.
+        let voters = self.replicas + removed().filter(|(_, agent)| !agent.is_ready).count();
+        let staying = servers().filter(|(ordinal, agent)| *ordinal < self.replicas && agent.is_ready).count();
+        (2 * staying <= voters).then_some(Obstacle::Unready)
     }
 
     /// `None` if the change needs no look at the proxies. `verify: false` alone cuts them off without one, as it always has.
@@ -211,7 +227,7 @@ impl Change {
 }
 
 fn any_server(agents: &[Agent], holds: impl Fn(Stages) -> bool) -> bool {
-    agents.iter().any(|agent| agent.is_server && holds(agent.stages))
+    agents.iter().any(|agent| agent.ordinal.is_some() && holds(agent.stages))
 }
 
 impl Demands {
@@ -252,6 +268,9 @@ impl fmt::Display for Obstacle {
                 f,
                 "Servers of the earlier chart would be removed without leaving, which can lose the quorum. First upgrade with \
                  --set server.replicas={count} unchanged."
+            ),
+            Self::Unready => f.write_str(
+                "Removing servers while others are not ready would lose the quorum. Wait until they are ready, or replace them.",
             ),
             Self::Proxies(pods) => {
                 let (named, rest) = pods.split_at(pods.len().min(NAMED_PODS_MAX));

@@ -13,7 +13,13 @@ fn all_stages() -> impl Iterator<Item = Stages> {
 }
 
 fn servers(stages: Stages) -> [Agent; 3] {
-    [Agent { stages, is_server: true, is_ready: true, is_earlier: false }; 3]
+    [0, 1, 2].map(|n| Agent {
+        stages,
+        ordinal: Some(n),
+        is_ready: true,
+        is_pending: false,
+        is_earlier: false,
+    })
 }
 
 fn change(to: Stages) -> Change {
@@ -64,7 +70,7 @@ fn following_the_refusals_reaches_any_stages_without_a_split() {
                     Obstacle::Tls => next.tls = Tls::Permissive,
                     Obstacle::Acls => next.acls = Acls::Permissive,
                     Obstacle::Proxies(_) => pod = mesh_pod(now),
-                    Obstacle::Shrinks(_) => panic!("the number of servers is the same"),
+                    Obstacle::Shrinks(_) | Obstacle::Unready => panic!("the number of servers is the same"),
                 }
             }
             let next = if found.is_empty() { goal } else { next };
@@ -97,11 +103,12 @@ fn servers_of_an_earlier_chart_can_be_upgraded_but_not_removed() {
     let secret = |path: &str| json!({ "secret": { "items": [{ "key": "k", "path": path }] } });
     let earlier = |volumes: Value| {
         let pod = json!({
-            "metadata": { "labels": { "component": "server" } },
+            "metadata": { "name": "consul-server-0", "labels": { "component": "server" } },
             "spec": { "containers": [], "volumes": volumes },
             "status": { "conditions": [{ "type": "Ready", "status": "True" }] },
         });
-        [Agent::of(&serde_json::from_value(pod).unwrap()).unwrap(); 3]
+        let first = Agent::of(&serde_json::from_value(pod).unwrap()).unwrap();
+        [0, 1, 2].map(|n| Agent { ordinal: Some(n), ..first })
     };
     let secured = json!([{ "name": "ca" }, { "name": "secrets", "projected": { "sources": [secret("encrypt"), secret("agent")] } }]);
     let (plain, secured) = (earlier(json!([])), earlier(secured));
@@ -111,4 +118,28 @@ fn servers_of_an_earlier_chart_can_be_upgraded_but_not_removed() {
     assert_eq!((change(on).obstacles(&secured), change(on).demands(&secured)), (vec![], None));
     assert_eq!(change(off).obstacles(&plain), []);
     assert_eq!(Change { replicas: 1, ..change(off) }.obstacles(&plain), [Obstacle::Shrinks(3)]);
+}
+
+#[test]
+fn servers_are_removed_only_if_those_that_stay_have_a_quorum() {
+    let off = Stages { gossip: Gossip::Off, tls: Tls::Off, acls: Acls::Off };
+    // Ready, down or pending.
+    for (states, replicas, is_refused) in [
+        ("rrr", 1, false),
+        ("rrd", 1, true),
+        ("drr", 1, true),
+        ("rpp", 1, false),
+        ("rrrdd", 3, false),
+        ("rdrdr", 3, true),
+        ("ddd", 3, false),
+    ] {
+        let agents = Vec::from_iter(states.chars().enumerate().map(|(n, state)| Agent {
+            ordinal: Some(n),
+            is_ready: state == 'r',
+            is_pending: state == 'p',
+            ..servers(off)[0]
+        }));
+        let found = Change { replicas, ..change(off) }.obstacles(&agents);
+        assert_eq!(found, Vec::from_iter(is_refused.then_some(Obstacle::Unready)), "{states}");
+    }
 }
