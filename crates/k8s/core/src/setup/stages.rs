@@ -293,6 +293,7 @@ pub fn refusal(obstacles: &BTreeSet<Obstacle>) -> String {
     );
     format!(
         "The change is refused, and nothing was changed.\n{lines}\
+         Helm leaves a refused rollback pending: end it first with `helm rollback` to the revision that `helm history` lists as deployed.\n\
          The manual has the steps under \"Operate a release on Kubernetes\". The values in global.upgradeChecks turn these checks off."
     )
 }
