@@ -86,11 +86,12 @@ def request(
     headers: Mapping[str, str] | None = None,
     tls: ssl.SSLContext | None = None,
     server_name: str = "localhost",
+    timeout: float = 30,
 ) -> Response:
     """Sends one HTTP request from the host, which reaches pod IPs, cluster IPs and node ports directly."""
-    with contextlib.closing(http.client.HTTPConnection(host, port, timeout=30)) as connection:
-        connection.sock = socket.create_connection((host, port), timeout=5)
-        connection.sock.settimeout(30)
+    with contextlib.closing(http.client.HTTPConnection(host, port, timeout=timeout)) as connection:
+        connection.sock = socket.create_connection((host, port), timeout=min(timeout, 5))
+        connection.sock.settimeout(timeout)
         if tls:
             connection.sock = tls.wrap_socket(connection.sock, server_hostname=server_name)
         connection.request(method, path, body, dict(headers or {}))
@@ -117,12 +118,13 @@ class Api:
     port: int
     token: str = ""
     tls: ssl.SSLContext | None = None
+    timeout: float = 30
 
     def raw(self, method: str, path: str, body: Json = None) -> Response:
         """Sends a request and returns the response whatever its status."""
         headers = {"X-Consul-Token": self.token} if self.token else {}
         text = None if body is None else json.dumps(body)
-        return request(self.host, self.port, path, method=method, body=text, headers=headers, tls=self.tls)
+        return request(self.host, self.port, path, method=method, body=text, headers=headers, tls=self.tls, timeout=self.timeout)
 
     def call(self, method: str, path: str, body: Json = None) -> Json:
         """Returns the decoded response, or `None` for a GET of something that does not exist."""
@@ -261,15 +263,18 @@ class Release:
             {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {key: value}},
         )
 
-    def value_flags(self, values: Path, *overrides: Mapping[str, Json]) -> list[str]:
+    def value_flags(self, values: Path, *overrides: Path | Mapping[str, Json]) -> list[str]:
         """Helm's flags for a values file and overrides."""
         files = [values]
         for number, override in enumerate(overrides):
+            if isinstance(override, Path):
+                files.append(override)
+                continue
             files.append(self.cluster.scratch / f"values-{number}.json")
             files[-1].write_text(json.dumps(override))
         return [f"--values={file}" for file in files]
 
-    def install(self, values: Path, *overrides: Mapping[str, Json], chart: Path = CHART) -> None:
+    def install(self, values: Path, *overrides: Path | Mapping[str, Json], chart: Path = CHART) -> None:
         """Installs or upgrades the release from a values file, and waits until it is ready."""
         self.cluster.run(
             *("helm", "upgrade", "--install", self.name, chart, "-n", self.namespace, "--create-namespace"),
@@ -305,6 +310,8 @@ class Release:
         token = token or self.cluster.secret(self.namespace, f"{self.full_name}-bootstrap-acl-token", "token")
         given = self.config["values"]["global"]["tls"]["caCert"]
         ca = self.cluster.secret(self.namespace, given.get("secretName") or f"{self.full_name}-ca-cert", given.get("secretKey") or "tls.crt")
+        # The Secret stays when TLS is turned off.
+        ca = ca if self.config["servers"]["tls"] else ""
         return Api(pod["status"]["podIP"], 8501 if ca else 8500, token, ssl.create_default_context(cadata=ca) if ca else None)
 
     @functools.cached_property

@@ -1,11 +1,27 @@
 """configs/kubernetes/federation: Kubernetes is the primary datacenter, and a server outside federates through its mesh gateway."""
 
 import json
+import re
+from collections.abc import Sequence
+from pathlib import Path
 
-from harness import EXAMPLES, Json, Release, answers, expect, request, step, until
+from harness import (
+    EXAMPLES,
+    ROOT,
+    Api,
+    Release,
+    answers,
+    execute,
+    expect,
+    request,
+    step,
+    until,
+)
 from outside import Outside, outside
+from steady_load import steady_load
 
 FILES = EXAMPLES / "federation"
+GUIDE = ROOT / "docs/how-to/kubernetes-setups.md"
 GREETING = "hello from counting"
 
 
@@ -29,32 +45,26 @@ def run(release: Release) -> None:
 
 
 def run_with_acls(release: Release) -> None:
-    """Runs the example with ACLs, which the outside server replicates."""
-    cluster = release.cluster
+    """Runs the example with ACLs. The programs outside have only the tokens and flags that the guide gives them."""
+    cluster, guide = release.cluster, GUIDE.read_text()
+    [script] = re.findall(r"^```sh tokens\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
+    agent, gateway, sidecar = re.findall(r"^\| .* \| `(-\w+-file=.*)` \|$", guide, re.MULTILINE)
     with outside(cluster) as vm:
-        key = install(release, vm, {"global": {"acls": {"manageSystemACLs": True, "createReplicationToken": True}}})
+        key = install(release, vm, FILES / "values-acls.yaml")
         with step("counting joins the mesh"):
-            pod = json.loads(
-                cluster.kubectl(
-                    "create", "--dry-run=client", "-f", FILES / "apps.yaml", "-o", "jsonpath={@}{'\\n'}"
-                ).splitlines()[0]
-            )
-            pod["spec"]["serviceAccountName"] = "counting"
-            account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "counting"}}
-            cluster.apply("default", FILES / "entries.yaml", account, pod)
+            cluster.apply("default", FILES / "entries.yaml", FILES / "apps-acls.yaml")
             until("counting is healthy", lambda: release.api.get("/v1/health/service/counting?passing"))
-        replication = cluster.secret(release.namespace, "consul-federation", "replicationToken")
-        tokens = {"replication": replication, "agent": replication, "config_file_service_registration": release.api.token}
-        acl = {"enabled": True, "default_policy": "deny", "enable_token_replication": True, "tokens": tokens}
-        (vm.directory / "acl.json").write_text(json.dumps({"acl": acl}))
-        vm.use_token(release.api.token)
-        federate(release, vm, key, "-config-file=acl.json")
-        call_from_outside(release, vm)
-    cluster.kubectl("delete", "-n", "default", "pod/counting", "serviceaccount/counting")
+        with step("the guide creates the tokens"):
+            env = cluster.env | {"PATH": f"{cluster.programs.praetor.parent}:{cluster.env['PATH']}"}
+            execute(["bash", "-e", "-o", "pipefail", "-c", script], env, directory=vm.directory)
+        vm.api = Api(vm.address, 8500, release.api.token)
+        federate(release, vm, key, [agent], [gateway])
+        call_from_outside(release, vm, sidecar)
+    cluster.kubectl("delete", "-n", "default", "-f", FILES / "apps-acls.yaml")
     release.uninstall()
 
 
-def install(release: Release, vm: Outside, *overrides: Json) -> str:
+def install(release: Release, vm: Outside, *overrides: Path) -> str:
     """Installs the primary datacenter and returns its gossip key."""
     with step("helm install of an old values file"):
         key = vm.praetor("keygen")
@@ -63,7 +73,7 @@ def install(release: Release, vm: Outside, *overrides: Json) -> str:
     return key
 
 
-def federate(release: Release, vm: Outside, key: str, *agent_args: str) -> None:
+def federate(release: Release, vm: Outside, key: str, agent_args: Sequence[str] = (), gateway_args: Sequence[str] = ()) -> None:
     """Starts the secondary datacenter."""
     cluster = release.cluster
     with step("a server outside federates through the gateway's node port"):
@@ -81,15 +91,50 @@ def federate(release: Release, vm: Outside, key: str, *agent_args: str) -> None:
         vm.praetor("tls", "cert", "create", "-server", "-dc", "dc2", "-node", "vm1")
         vm.agent(FILES / "dc2.hcl", "-encrypt", key, "-config-file=primary.json", *agent_args)
         until("dc2 reads from dc1", lambda: vm.api.get("/v1/catalog/service/counting?dc=dc1"))
-        vm.mesh_gateway("-expose-servers")
+        if gateway_args:
+            until("the gateway's token is known", lambda: vm.praetor("acl", "token", "read", "-self", *gateway_args))
+        vm.mesh_gateway("-expose-servers", *gateway_args)
         until("dc1 reads from dc2", lambda: release.api.get("/v1/catalog/service/dashboard?dc=dc2"))
 
 
-def call_from_outside(release: Release, vm: Outside) -> None:
+def lose_gateway_pods(release: Release, vm: Outside) -> None:
+    """The gateway's pods share a WAN address, which must stay in use while the first of them is unready or is deleted."""
+    cluster, deployment = release.cluster, "consul-mesh-gateway"
+
+    def statuses() -> list[bool]:
+        rows = sorted(vm.api.get("/v1/health/service/mesh-gateway?dc=dc1"), key=lambda row: row["Service"]["ID"])
+        return [all(check["Status"] == "passing" for check in row["Checks"]) for row in rows]
+
+    def call() -> None:
+        response = request("127.0.0.1", 19401)
+        expect(GREETING in response.text, str(response))
+
+    cluster.kubectl("scale", "-n", release.namespace, f"deployment/{deployment}", "--replicas=2")
+    until("two gateways are healthy", lambda: statuses() == [True, True])
+    first = min(pod["metadata"]["name"] for pod in cluster.items(release.namespace, "pods", "component=mesh-gateway"))
+    pod = cluster.get(release.namespace, "deployment", deployment)["spec"]["template"] | {"apiVersion": "v1", "kind": "Pod"}
+    pod["metadata"]["name"] = f"{deployment}-0"
+    pod["spec"]["containers"][0] |= {"image": "praetor:absent", "imagePullPolicy": "Never"}
+    with steady_load({"calls": call}) as results:
+        cluster.kubectl("delete", "pod", "-n", release.namespace, first)
+        until("two gateways are healthy again", lambda: statuses() == [True, True])
+        cluster.apply(release.namespace, pod)
+        until("the first gateway is unhealthy", lambda: statuses() == [False, True, True])
+        known = len(results["calls"])
+        until("50 more calls are made", lambda: len(results["calls"]) > known + 50)
+    failed = [result for result in results["calls"] if result.error]
+    expect(not failed, f"{len(failed)} of {len(results['calls'])} calls failed: {failed[:3]}")
+    cluster.kubectl("delete", "pod", "-n", release.namespace, pod["metadata"]["name"])
+
+
+def call_from_outside(release: Release, vm: Outside, *sidecar_args: str) -> None:
     """The dashboard's sidecar reaches `counting`, subject to intentions from Kubernetes."""
     with step("the dashboard outside reaches counting inside"):
-        vm.envoy("dashboard", "-sidecar-for", "dashboard")
+        vm.envoy("dashboard", "-sidecar-for", "dashboard", *sidecar_args)
         answers("127.0.0.1", 19401, GREETING)
+
+    with step("an unready or deleted gateway pod fails no call"):
+        lose_gateway_pods(release, vm)
 
     with step("an intention in Kubernetes denies it"):
         patch = '[{"op": "replace", "path": "/spec/sources/0/action", "value": "deny"}]'

@@ -1,0 +1,5 @@
+# Adds ACLs to values.yaml.
+global:
+  acls:
+    manageSystemACLs: true
+    createReplicationToken: true
