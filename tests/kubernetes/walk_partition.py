@@ -66,6 +66,11 @@ def walk(release: Release, vm: Outside, server_config: Json, values: Json) -> No
         vm.praetor("config", "delete", "-kind", "service-intentions", "-name", "api")
         answers(cluster.node, INGRESS_PORT, "wget: server returned error: HTTP/1.1 403 Forbidden")
 
+    with step("the servers know the partition's audit, and status names no pod"):
+        until("the controller has reported", lambda: "has not reported" not in str(vm.api.get("/v1/operator/doctor")["Unknown"]))
+        printed = release.cli("status", check=False).stdout
+        expect("Datacenter examined" in printed and "The pod was created" not in printed and "The pod dials" not in printed, printed)
+
     cluster.kubectl("delete", "-n", release.namespace, "-f", FILES / "web.yaml")
     with step("helm uninstall"):
         release.uninstall()
