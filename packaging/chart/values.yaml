@@ -96,7 +96,8 @@ global:
       secretName: null
       secretKey: null
     # Run a pod that writes the chart's policies, tokens and auth methods again after a restore or a loss of data.
-    repair: true
+    # It holds the ACL job's token. Default: server.enabled.
+    repair: "-"
     # The next three apply to that pod and to all of the chart's jobs.
     resources:
       requests: {memory: 50Mi, cpu: 50m}

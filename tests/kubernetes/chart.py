@@ -124,7 +124,7 @@ def refused(flat: dict[str, Json], *messages: str) -> None:
 @test
 def every_pod_runs_the_workspace_version_restricted_and_uninjected() -> None:
     version = next(line for line in (ROOT / "Cargo.toml").read_text().splitlines() if line.startswith("version = ")).split('"')[1]
-    equal(len(everything().pods()), 10)
+    equal(len(everything().pods()), 11)
     for pod in everything().pods():
         equal(pod["metadata"]["labels"]["app"], "consul")
         equal(pod["metadata"]["annotations"]["consul.hashicorp.com/connect-inject"], "false")
@@ -172,6 +172,27 @@ def a_rendered_job_that_changes_gets_a_new_name() -> None:
 
     equal(renamed({"global.image": "praetor:next"}), {"consul-prepare", "consul-server-acl-init", "consul-federation"})
     equal(renamed({"global.tls.serverAdditionalDNSSANs": ["a.example.com"]}), {"consul-prepare"})
+
+
+@test
+def the_repair_of_acls_has_the_account_and_the_plan_of_their_job() -> None:
+    def identity(workload: Json) -> tuple[str, Json]:
+        pod = workload["spec"]["template"]["spec"]
+        return pod["serviceAccountName"], json.loads(pod["containers"][0]["env"][0]["value"])["plan"]
+
+    (job,) = (one for one in everything().objects if one["kind"] == "Job" and "server-acl-init" in one["metadata"]["name"])
+    equal(identity(everything().get("Deployment", "server-acl-repair")), identity(job))
+
+
+@test
+def acls_of_external_servers_are_repaired_only_on_request() -> None:
+    def repairs(repair: Json, *values: Path | Json) -> bool:
+        own = nested({"global.acls.repair": repair, "global.acls.manageSystemACLs": True, "global.name": "consul"})
+        return "consul-server-acl-repair" in Rendered(*values, own).names("Deployment")
+
+    external = (VALUES / "old-partition.yaml", nested({"global.acls.bootstrapToken": {"secretName": "token", "secretKey": "token"}}))
+    equal([repairs(repair) for repair in ("-", None, False)], [True, True, False])
+    equal([repairs(repair, *external) for repair in ("-", True)], [False, True])
 
 
 @test

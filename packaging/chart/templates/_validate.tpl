@@ -90,7 +90,7 @@
 
 {{- /* A gateway named like a component would share its ServiceAccount, and with it its permissions. */ -}}
 {{- $taken := list "server" "server-api" "expose-servers" "client" "connect-injector" "sync-catalog" "dns" "ui" "auth-method" "acl-replication"
-      "anonymous" "prepare" "server-acl-init" "federation" "uninstall" -}}
+      "anonymous" "prepare" "server-acl-init" "server-acl-repair" "federation" "uninstall" -}}
 {{- if $d.snapshotToken }}{{ $taken = append $taken "snapshot-agent" }}{{ end -}}
 {{- range $d.gateways -}}
   {{- if has .name $taken }}{{ $problems = append $problems (printf "the gateway name %s is already in use" .name) }}{{ end -}}

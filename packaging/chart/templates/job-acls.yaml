@@ -57,8 +57,9 @@ type: kubernetes.io/service-account-token
 {{- /* Not a hook: with --wait, hooks run after the components are ready, and those need this job first. It stays until the next one replaces it. */}}
 {{ include "consul.job" (dict "root" . "component" "server-acl-init" "job" "acls" "plan" $plan "logLevel" $g.acls.logLevel
       "annotations" $g.acls.annotations "securityContext" $v.server.containerSecurityContext.aclInit) }}
-{{- /* `helm upgrade --reuse-values` from an earlier chart leaves the value unset. */}}
-{{- if ne (toString $g.acls.repair) "false" }}
+{{- /* With external servers, no lasting pod has the management token unless the user asks for it. */}}
+{{- include "consul.inherit" (list $g.acls "repair" $v.server.enabled) }}
+{{- if $g.acls.repair }}
 {{- $this := dict "root" . "component" "server-acl-repair" }}
 {{- $settings := pick $g.acls "tolerations" "nodeSelector" "annotations" }}
 {{- $log := include "consul.log" (dict "root" . "logLevel" $g.acls.logLevel) | fromJson }}

@@ -237,7 +237,8 @@ fn explain(error: &Error) -> String {
              using only lower-case letters, digits, '-' and '_', and recreate the pod"
         }
         Some(ClientError::Status { .. }) if error.is::<LoginFailed>() => {
-            "the login failed. The auth method or the pod's namespace may not exist yet"
+            "the login failed. The auth method or the pod's namespace may not exist yet. After a restore, \
+             the Deployment server-acl-repair or `helm upgrade --reuse-values` writes the auth method again"
         }
         _ => return text,
     };

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 pub(super) const RECREATE: &str = "Recreate the pod, for example with `kubectl rollout restart`.";
 const LOGIN_REMEDY: &str = "After a restore or a loss of data, the servers lack this release's auth method. The Deployment \
-    server-acl-repair writes it again within 15 s; if this lasts, see its log. With global.acls.repair=false, run \
+    server-acl-repair writes it again within 15 s; if this lasts, see its log. If the release has no such Deployment, run \
     `helm upgrade --reuse-values`.";
 /// Outages shorter than this are normal during a server restart.
 const BRIEF_OUTAGE_SECONDS: u64 = 10;
