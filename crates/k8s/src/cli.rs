@@ -7,6 +7,7 @@ mod controller;
 mod flags;
 mod output;
 mod proxy;
+mod recover;
 mod sidecars;
 mod status;
 
@@ -24,6 +25,8 @@ pub(crate) enum Command {
     Check(check::Args),
     /// Inspect sidecars and gateways
     Proxy(proxy::Args),
+    /// Recover the servers after most of them have lost their volumes or nodes
+    Recover(recover::Args),
     /// Inspect the release's configuration
     Config {
         #[command(subcommand)]
@@ -58,6 +61,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::Status(args) => status::run(&args).await,
         Command::Check(args) => check::run(&args),
         Command::Proxy(args) => proxy::run(args).await,
+        Command::Recover(args) => recover::run(&args).await,
         Command::Config { command: ConfigCommand::Read { output, release }, cluster } => {
             let config = Cluster::connect(&cluster).await?.release(&release).await?.config;
             match output {

@@ -13,6 +13,7 @@ pub mod install;
 #[cfg(test)]
 mod model;
 mod quantity;
+pub mod recovery;
 pub mod registration;
 pub mod resources;
 pub mod setup;
