@@ -343,7 +343,7 @@ impl OperatorPort for MockAgent {
     fn examine(&self, _token: SecretToken) -> PortFuture<'_, Examination> {
         Box::pin(async { Ok(Examination::default()) })
     }
-    fn note_pods(&self, _partition: &str, _audit: http_api::port::PodAudit) -> Result<(), &'static str> {
+    fn note_pods(&self, _partition: &str, _audit: PodAudit) -> Result<(), &'static str> {
         Ok(())
     }
     fn formats(&self, dc: Option<&str>, _token: SecretToken) -> PortFuture<'_, rpc::message::FormatReport> {
