@@ -27,6 +27,8 @@ import walk_lifecycle
 import walk_mesh
 import walk_mesh_conformance
 import walk_nodes
+import walk_operations
+import walk_outdated
 import walk_partition
 import walk_peering
 import walk_restart
@@ -65,6 +67,8 @@ WALKS: dict[str, Callable[[Release], None]] = {
     "federation-acls": walk_federation.run_with_acls,
     "gitops": walk_lifecycle.gitops,
     "lifecycle": walk_lifecycle.helm,
+    "operations": walk_operations.run,
+    "outdated": walk_outdated.run,
     "partition": walk_partition.run,
     "partition-acls": walk_partition.run_with_acls,
     "peering": walk_peering.run,

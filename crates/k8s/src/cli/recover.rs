@@ -6,14 +6,17 @@ use super::{
     cluster::{self, APPS, Cluster, Kind, PODS, TIMEOUT},
     output::{print, table},
 };
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::future::join_all;
 use k8s_core::{
     diagnosis::pods,
     install::Install,
-    recovery::{CONTAINER, Plan, Raft, Server, address},
+    recovery::{CONTAINER, Plan, Raft, Server, address, ordinals_beyond},
 };
-use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{PersistentVolumeClaim, Pod},
+};
 use kube::{Api, api::AttachParams};
 use std::time::Duration;
 use tokio::{
@@ -67,8 +70,11 @@ pub(crate) struct Args {
 pub(super) async fn run(args: &Args) -> Result<()> {
     let cluster = Cluster::connect(&args.cluster).await?;
     let install = cluster.release(&args.release).await?.install;
-    let servers = Servers::find(&cluster, &install).await?;
-    let found = servers.ask(&servers.names).await?;
+    let mut servers = Servers::find(&cluster, &install).await?;
+    let mut found = servers.ask(&servers.names).await?;
+    let stopped = servers.volumes_without_pods(&found).await?;
+    servers.names.extend(stopped.iter().map(|server| server.name.clone()));
+    found.extend(stopped);
     print(&table(&["SERVER", "STATE"], found.iter().map(|one| vec![one.name.clone(), one.state()])))?;
     let plan = Plan::new(&found, &args.lost).context("nothing was changed")?;
     print(&format!("\n{plan}"))?;
@@ -88,10 +94,11 @@ pub(super) async fn run(args: &Args) -> Result<()> {
         );
     }
     servers.recover(&plan).await?;
+    // The StatefulSet may recreate a claim so soon that kubectl would wait for the new one to go.
     for name in &plan.silent {
         let (namespace, claim) = (&install.namespace, &servers.claim);
         print(&format!(
-            "Replace {name} with an empty server: kubectl delete -n {namespace} pvc/{claim}-{name} pod/{name}"
+            "Replace {name} with an empty server: kubectl delete --wait=false -n {namespace} pvc/{claim}-{name} pod/{name}"
         ))?;
     }
     Ok(())
@@ -101,6 +108,8 @@ pub(super) async fn run(args: &Args) -> Result<()> {
 struct Servers<'a> {
     cluster: &'a Cluster,
     namespace: &'a str,
+    /// The name of the StatefulSet.
+    set: String,
     names: Vec<String>,
     /// The prefix of the names of their PersistentVolumeClaims.
     claim: String,
@@ -116,7 +125,31 @@ impl<'a> Servers<'a> {
         )?;
         let names = (0..spec.replicas.unwrap_or(1)).map(|number| format!("{name}-{number}")).collect();
         let claim = spec.volume_claim_templates.into_iter().flatten().find_map(|claim| claim.metadata.name);
-        Ok(Self { cluster, namespace, names, claim: claim.context("the servers have no volumes")? })
+        Ok(Self {
+            cluster,
+            namespace,
+            set: name,
+            names,
+            claim: claim.context("the servers have no volumes")?,
+        })
+    }
+
+    /// The voters that have a volume but are beyond the number of replicas. They may hold the latest writes, or form a quorum later.
+    async fn volumes_without_pods(&self, found: &[Server]) -> Result<Vec<Server>> {
+        let claims = Api::<PersistentVolumeClaim>::namespaced(self.cluster.client.clone(), self.namespace);
+        let mut stopped = Vec::new();
+        for number in ordinals_beyond(found) {
+            let name = format!("{}-{number}", self.set);
+            let claim = format!("{}-{name}", self.claim);
+            let answer =
+                timeout(TIMEOUT, claims.get_opt(&claim)).await.context("Kubernetes does not respond")?;
+            if answer.with_context(|| format!("reading the claim {claim}"))?.is_some() {
+                let why =
+                    format!("it has a volume, but starts only with server.replicas={} or more", number + 1);
+                stopped.push(Server { name, ready: false, raft: Err(why) });
+            }
+        }
+        Ok(stopped)
     }
 
     async fn recover(&self, plan: &Plan) -> Result<()> {
@@ -177,10 +210,13 @@ impl<'a> Servers<'a> {
         let script = format!("exec 2>&1\n{script}");
         let run = async {
             let params = AttachParams::default().container(CONTAINER).stderr(false);
-            let mut process = pods
-                .exec(pod, ["/bin/sh", "-ec", &script, argument], &params)
-                .await
-                .map_err(|error| anyhow::anyhow!("cannot run a command in the pod: {error}"))?;
+            let mut process =
+                pods.exec(pod, ["/bin/sh", "-ec", &script, argument], &params).await.map_err(|error| {
+                    match error {
+                        kube::Error::Api(status) => anyhow!("Kubernetes: {}", status.message),
+                        error => anyhow!("cannot run a command in the pod: {error}"),
+                    }
+                })?;
             let (stdout, status) = process.stdout().zip(process.take_status()).context("no output stream")?;
             let mut output = String::new();
             stdout.take(OUTPUT_BYTES_MAX).read_to_string(&mut output).await?;
