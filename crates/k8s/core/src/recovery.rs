@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
-use std::{collections::BTreeMap, fmt, net::SocketAddr};
+use std::{collections::BTreeMap, fmt, net::SocketAddr, ops::Range};
 
 /// The name of the agent's container in a server's pod.
 pub const CONTAINER: &str = "consul";
@@ -67,6 +67,12 @@ impl Server {
             Err(why) => format!("unknown: {why}"),
         }
     }
+}
+
+/// The ordinals of the voters that the StatefulSet may lack, because it was made smaller while they could not leave.
+pub fn ordinals_beyond(servers: &[Server]) -> Range<usize> {
+    let voters = servers.iter().filter_map(|server| Some(server.raft.as_ref().ok()?.voters.len()));
+    servers.len()..voters.fold(servers.len(), usize::max)
 }
 
 /// Why nothing is recovered.
@@ -233,6 +239,13 @@ mod tests {
         ] {
             assert_eq!(Plan::new(&servers, &[]), Err(refusal));
         }
+    }
+
+    #[test]
+    fn voters_beyond_the_stateful_set_are_looked_for() {
+        assert_eq!(ordinals_beyond(&[server("a", "abc", 1, 9)]), 1..3);
+        assert_eq!(ordinals_beyond(&[silent("a"), empty("b"), server("c", "abcde", 1, 9)]), 3..5);
+        assert!(ordinals_beyond(&[server("a", "abc", 1, 9), empty("b"), silent("c")]).is_empty());
     }
 
     #[test]
