@@ -200,7 +200,9 @@ impl Change {
         // A server that is down cannot leave, and keeps its vote.
         let voters = self.replicas + removed().filter(|(_, agent)| !agent.is_ready).count();
         let staying = servers().filter(|(ordinal, agent)| *ordinal < self.replicas && agent.is_ready).count();
-        (2 * staying <= voters).then_some(Obstacle::Unready)
+        // A ready server has a quorum without those that are down. So new servers that never started can be rolled back.
+        let keeps_quorum = staying > 0 && !removed().any(|(_, agent)| agent.is_ready);
+        (!keeps_quorum && 2 * staying <= voters).then_some(Obstacle::Unready)
     }
 
     /// `None` if the change needs no look at the proxies. `verify: false` alone cuts them off without one, as it always has.
@@ -294,7 +296,8 @@ pub fn refusal(obstacles: &BTreeSet<Obstacle>) -> String {
     format!(
         "The change is refused, and nothing was changed.\n{lines}\
          Helm leaves a refused rollback pending: end it first with `helm rollback` to the revision that `helm history` lists as deployed.\n\
-         The manual has the steps under \"Operate a release on Kubernetes\". The values in global.upgradeChecks turn these checks off."
+         The manual has the steps under \"Operate a release on Kubernetes\". The values in global.upgradeChecks turn these checks off, \
+         and so does --no-hooks for a rollback."
     )
 }
 

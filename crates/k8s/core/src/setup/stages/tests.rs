@@ -129,6 +129,8 @@ fn servers_are_removed_only_if_those_that_stay_have_a_quorum() {
         ("rrd", 1, true),
         ("drr", 1, true),
         ("rpp", 1, false),
+        ("rdd", 1, false),
+        ("ddd", 1, true),
         ("rrrdd", 3, false),
         ("rdrdr", 3, true),
         ("ddd", 3, false),
