@@ -102,6 +102,7 @@ global:
     resources:
       requests: {memory: 50Mi, cpu: 50m}
       limits: {memory: 50Mi}
+    # Default: server.tolerations, or without servers client.tolerations.
     tolerations: null
     nodeSelector: null
     # For that pod and the pod of the ACL job.

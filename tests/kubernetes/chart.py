@@ -320,6 +320,31 @@ def the_snapshot_agent_has_its_own_token_and_needs_a_server() -> None:
 
 
 @test
+def jobs_tolerate_what_the_agents_do_unless_told_otherwise() -> None:
+    def tolerated(flat: dict[str, Json]) -> set[str]:
+        pods = Rendered(SECURE, nested(flat)).pods()
+        return {str(pod["spec"].get("tolerations", [{}])[-1].get("key")) for pod in pods if "setup" in pod["spec"]["containers"][0]["command"]}
+
+    agents: dict[str, Json] = {"server.tolerations": "- key: servers", "client.tolerations": [{"key": "clients"}], "client.enabled": True}
+    equal(tolerated(agents), {"servers"})
+    equal(tolerated(agents | {"global.acls.tolerations": [{"key": "jobs"}]}), {"jobs"})
+    clients = {"global.enabled": False, "global.tls.enabled": False, "global.acls.manageSystemACLs": False, "connectInject.enabled": False}
+    equal(tolerated(agents | clients | {"client.join": ["servers.example"]}), {"clients"})
+
+
+@test
+def an_agent_that_restarts_before_its_rollout_keeps_the_settings_of_its_pod() -> None:
+    for kind, agent in (("StatefulSet", "server"), ("DaemonSet", "client")):
+        pod = everything().get(kind, agent)["spec"]["template"]
+        (volume,) = [one for one in pod["spec"]["volumes"] if one["name"] == "config"]
+        own, shared = volume["projected"]["sources"]
+        (item,) = own["downwardAPI"]["items"]
+        annotation = pod["metadata"]["annotations"][item["fieldRef"]["fieldPath"].split("'")[1]]
+        equal((item["path"], json.loads(annotation)), ("agent.json", everything().file(f"{agent}-config", "agent.json")))
+        equal(shared["configMap"], {"name": f"consul-{agent}-config", "items": [{"key": "extra.json", "path": "extra.json"}]})
+
+
+@test
 def text_blocks_and_yaml_mean_the_same() -> None:
     text = {"tolerations": "- key: {{ .Release.Name }}\n", "nodeSelector": "disk: ssd\n", "annotations": "a/b: 1\n"}
     data = {"tolerations": [{"key": "test"}], "nodeSelector": {"disk": "ssd"}, "annotations": {"a/b": "1"}}

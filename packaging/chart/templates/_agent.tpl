@@ -148,7 +148,9 @@ set -- -config-dir=/consul/run
 {{/* (dict root agent): the annotations of an agent's pod, as JSON. */}}
 {{- define "consul.agentAnnotations" -}}
 {{- $g := (include "consul.values" .root | fromJson).global -}}
-{{- $annotations := dict "consul.hashicorp.com/config-checksum" (include "consul.agentConfig" . | sha256sum)
+{{- $files := include "consul.agentConfig" . -}}
+{{- $annotations := dict "consul.hashicorp.com/config-checksum" (sha256sum $files)
+      "consul.hashicorp.com/agent-config" (get (fromYaml $files) "agent.json" | fromJson | toJson)
       "consul.hashicorp.com/stages" (include "consul.agentStages" .) -}}
 {{- if and $g.metrics.enabled $g.metrics.enableAgentMetrics -}}
   {{- $https := and $g.tls.enabled $g.tls.httpsOnly -}}
@@ -229,7 +231,15 @@ volumeMounts:
 {{/* (dict root agent): the volumes that servers and clients share. */}}
 {{- define "consul.agentVolumes" -}}
 {{- $d := include "consul.derived" .root | fromJson -}}
-- {name: config, configMap: {name: {{ $d.full }}-{{ .agent }}-config}}
+- name: config
+  projected:
+    sources:
+      {{- /*
+      agent.json must match the pod's volumes and probes, also when the pod restarts before a rollout has reached it. The ConfigMap
+      changes at once, and keeps its copy for the pods of chart 0.3.0. extra.json may hold secrets, so it is no annotation.
+      */}}
+      - downwardAPI: {items: [{path: agent.json, fieldRef: {fieldPath: "metadata.annotations['consul.hashicorp.com/agent-config']"}}]}
+      - configMap: {name: {{ $d.full }}-{{ .agent }}-config, items: [{key: extra.json, path: extra.json}]}
 - {name: run, emptyDir: {medium: Memory}}
 - {name: tmp, emptyDir: {}}
 {{- with include "consul.agentSecrets" . | fromJson }}

@@ -134,10 +134,17 @@ Any other Job is applied over its predecessor and is immutable, so its name chan
 {{- end -}}
 {{- end -}}
 
+{{/* Where the jobs and the ACL repair run, as JSON. They tolerate what the agents do, since a job that stays pending blocks every upgrade. */}}
+{{- define "consul.jobPlacement" -}}
+{{- $v := include "consul.values" . | fromJson -}}
+{{- $agent := ternary $v.server $v.client $v.server.enabled -}}
+{{- dict "tolerations" ($v.global.acls.tolerations | default $agent.tolerations) "nodeSelector" $v.global.acls.nodeSelector | toJson -}}
+{{- end -}}
+
 {{- define "consul.jobObject" -}}
 {{- $ := .root -}}
 {{- $d := include "consul.derived" $ | fromJson -}}
-{{- $settings := merge (pick $.Values.global.acls "tolerations" "nodeSelector") (dict "annotations" .annotations) -}}
+{{- $settings := merge (include "consul.jobPlacement" $ | fromJson) (dict "annotations" .annotations) -}}
 {{- /* An uninstall cannot be repeated, so its pod is replaced as soon as Kubernetes notices a lost node, instead of after five minutes. */}}
 {{- if eq .job "uninstall" -}}
   {{- $given := include "consul.block" (dict "root" $ "value" $settings.tolerations) | default "[]" | fromYamlArray -}}

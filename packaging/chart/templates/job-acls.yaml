@@ -61,7 +61,7 @@ type: kubernetes.io/service-account-token
 {{- include "consul.inherit" (list $g.acls "repair" $v.server.enabled) }}
 {{- if $g.acls.repair }}
 {{- $this := dict "root" . "component" "server-acl-repair" }}
-{{- $settings := pick $g.acls "tolerations" "nodeSelector" "annotations" }}
+{{- $settings := merge (include "consul.jobPlacement" . | fromJson) (pick $g.acls "annotations") }}
 {{- $log := include "consul.log" (dict "root" . "logLevel" $g.acls.logLevel) | fromJson }}
 ---
 # Repeats the job after a restore or a loss of data, with the job's account.
