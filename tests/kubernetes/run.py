@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import gateway_suite
+import transitions
 import walk_backup
 import walk_ca
 import walk_clusters
@@ -24,6 +25,7 @@ import walk_conformance
 import walk_disk
 import walk_federation
 import walk_lifecycle
+import walk_lost_server
 import walk_mesh
 import walk_mesh_conformance
 import walk_nodes
@@ -33,9 +35,11 @@ import walk_partition
 import walk_peering
 import walk_restart
 import walk_secondary
+import walk_transitions
 import walk_tutorial
 import walk_upgrade
 from harness import (
+    CHART,
     LAB,
     SCENARIOS,
     TIMEOUT,
@@ -79,8 +83,14 @@ WALKS: dict[str, Callable[[Release], None]] = {
 # The end-to-end test (a "walk", in walk_*.py) that needs --old-chart and --old-binaries.
 UPGRADE = "upgrade"
 
+# The generated transitions, which need both proxies and so --envoy. They run only when named, except for one with --quick.
+TRANSITIONS = "transitions"
+
 # The multi-node test. It runs last, and only when named. With --old-chart it includes an upgrade and a rollback.
 NODES = "nodes"
+
+# It leaves its release on a lab with a dead worker, so it runs last too, and only when named.
+LOST_SERVER = "lost-server"
 
 # The conformance tests must run alone, because they build a Go test suite and leave their release installed.
 MESH_CONFORMANCE = "mesh-conformance"
@@ -154,6 +164,15 @@ def on_cluster(cluster: Cluster, name: str, test: Callable[[Release], None]) -> 
     return False
 
 
+def numbers(text: str) -> range:
+    """Parses `COUNT` or `FIRST:END` as a range of a seed's transitions."""
+    first, _, end = text.rpartition(":")
+    chosen = range(int(first or 0), int(end))
+    if not 0 <= chosen.start < chosen.stop <= transitions.COUNT:
+        raise argparse.ArgumentTypeError(f"{text} is not a part of 0:{transitions.COUNT}")
+    return chosen
+
+
 def arguments() -> argparse.Namespace:
     """Parses the command line."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -161,7 +180,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--envoy", type=Path, help="the Envoy binary for the image and for proxies outside the cluster; default: the built-in proxy")
     parser.add_argument("--old-chart", type=Path, help=f"the chart of an earlier release, for the tests {UPGRADE} and {NODES}")
     parser.add_argument("--old-binaries", type=Path, help="directory of that release's praetor and praetor-k8s")
-    parser.add_argument("--quick", action="store_true", help=f"only {', '.join(QUICK)}, without slow scenarios")
+    parser.add_argument("--quick", action="store_true", help=f"only {', '.join(QUICK)}, without slow scenarios, and with --envoy one transition")
+    parser.add_argument("--seed", type=int, default=1, help="the seed of the transitions")
+    parser.add_argument("--transitions", type=numbers, default=range(transitions.COUNT), metavar="[FIRST:]END", help="which of them to run; default: all")
+    parser.add_argument("--chart", type=Path, default=CHART, help="another chart for the transitions")
     parser.add_argument(
         "--installed", metavar="NAMESPACE[/RELEASE]", help="run scenarios against this release in PRAETOR_TEST_LAB"
     )
@@ -171,7 +193,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "names",
         nargs="*",
-        help=f"{', '.join((*QUICK, *WALKS, UPGRADE, NODES, *CONFORMANCE))}, or scenarios as MODULE[.FUNCTION]; default: all but nodes and conformance",
+        help=f"{', '.join((*QUICK, *WALKS, UPGRADE, TRANSITIONS, NODES, LOST_SERVER, *CONFORMANCE))}, or scenarios as MODULE[.FUNCTION]; default: all but transitions, nodes, lost-server and conformance",
     )
     args = parser.parse_args()
     if (args.installed or args.load) and "PRAETOR_TEST_LAB" not in os.environ:
@@ -186,12 +208,16 @@ def arguments() -> argparse.Namespace:
         if len(args.names) != 1 or args.names[0] not in CONFORMANCE:
             parser.error(f"the tests {' and '.join(CONFORMANCE)} run by themselves, and only they take --only and --suite-flags")
         return args
+    if TRANSITIONS in args.names and not args.envoy:
+        parser.error(f"the test {TRANSITIONS} needs --envoy")
+    if args.quick and args.envoy and not (args.names or args.installed):
+        args.names = [*QUICK, *MODULES, TRANSITIONS]
     walks = [*WALKS, UPGRADE] if args.old_chart else list(WALKS)
     args.names = args.names or [*([] if args.installed else QUICK), *MODULES, *([] if args.quick or args.installed else walks)]
     for module in MODULES:
         if any(name.partition(".")[0] == module for name in args.names):
             importlib.import_module(module)
-    known = {*MODULES, *(one.name for one in SCENARIOS), *([] if args.installed else [*QUICK, *walks, NODES])}
+    known = {*MODULES, *(one.name for one in SCENARIOS), *([] if args.installed else [*QUICK, *walks, TRANSITIONS, NODES, LOST_SERVER])}
     if unknown := set(args.names) - known:
         parser.error(f"unknown tests: {', '.join(sorted(unknown))}")
     return args
@@ -218,8 +244,14 @@ def run_tests(args: argparse.Namespace, cluster: Cluster) -> bool:
     walks = [(name, walk) for name, walk in WALKS.items() if name in args.names]
     if UPGRADE in args.names:
         walks.append((UPGRADE, lambda release: walk_upgrade.run(release, args.old_chart.resolve())))
+    if TRANSITIONS in args.names:
+        for chain in [{0: walk_transitions.QUICK}] if args.quick else transitions.chains(args.seed, args.transitions):
+            name = TRANSITIONS if args.quick else f"{TRANSITIONS} --seed {args.seed} --transitions {min(chain)}:{max(chain) + 1}"
+            walks.append((name, functools.partial(walk_transitions.run, transitions=chain, chart=args.chart.resolve())))
     if NODES in args.names:
         walks.append((NODES, lambda release: walk_nodes.run(release, args.old_chart and args.old_chart.resolve())))
+    if LOST_SERVER in args.names:
+        walks.append((LOST_SERVER, walk_lost_server.run))
     if scenarios or "mesh" in args.names:
         walks.insert(0, ("mesh", lambda release: mesh(release, scenarios)))
     # The tutorial runs first because it leaves nothing behind, not even its namespace.

@@ -5,6 +5,11 @@ use harness::process::{binary, k8s_binary, packaging_environment, xtask_binary};
 use harness::tools::{envoy, passes, script};
 use std::path::PathBuf;
 
+#[test]
+fn generated_transitions_cover_all_pairs_of_values() -> Result<()> {
+    passes(&mut script("kubernetes/transition_coverage.py")?)
+}
+
 mod cluster {
     use super::*;
 
