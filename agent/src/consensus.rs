@@ -33,6 +33,8 @@ const PROMISE_HOLDS: Duration = Duration::from_secs(30);
 /// The last contact of a server that has heard from no leader since it started. It exceeds any `max_stale` that is meant as a
 /// bound but not the default of DNS, and fits a signed 64-bit count of nanoseconds.
 const UNKNOWN_CONTACT: Duration = Duration::from_secs(365 * 24 * 3600);
+/// A server has no leader once it has not heard from one, or as the leader from a quorum, for this long.
+const LEADER_SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Carries raft's requests through the connection pool. A call's `limit` is the longest time without progress.
 pub struct PoolTransport {
@@ -143,6 +145,12 @@ impl RaftConsensus {
     /// The raft handle itself.
     pub fn raft(&self) -> &RaftHandle {
         &self.raft
+    }
+
+    /// Whether a leader is in contact with this server, or this one with a quorum. Raft's own role outlasts the loss of the quorum.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.raft.status_now().leader.is_some()
+            && self.raft.since_leader_contact().is_some_and(|since| since < LEADER_SILENCE_MAX)
     }
 
     /// Why a command that needs `format` may not be proposed: a server that takes part could not apply it.
@@ -306,7 +314,7 @@ impl Consensus for RaftConsensus {
     }
     fn configuration(&self) -> RaftConfiguration {
         let status = self.raft.status_now();
-        let leader = status.leader.as_ref().map(|(id, _)| *id);
+        let leader = status.leader.as_ref().map(|(id, _)| *id).filter(|_| self.has_leader());
         RaftConfiguration {
             index: status.membership.index,
             servers: status

@@ -63,7 +63,8 @@ impl Agent {
                     put("serf_wan", group(wan.stats()));
                 }
                 let status = server.consensus.raft().status_now();
-                let leadership = server.consensus.leadership();
+                let (leadership, has_leader) = (server.consensus.leadership(), server.consensus.has_leader());
+                let leader = leadership.leader.filter(|_| has_leader);
                 put(
                     "consul",
                     group([
@@ -74,19 +75,19 @@ impl Agent {
                         ),
                         ("bootstrap", self.base.config.load().bootstrap.to_string()),
                         ("known_datacenters", self.service.known_datacenters().to_string()),
-                        ("leader", leadership.is_leader.to_string()),
-                        ("leader_addr", leadership.leader.map(|a| a.to_string()).unwrap_or_default()),
+                        ("leader", (leadership.is_leader && has_leader).to_string()),
+                        ("leader_addr", leader.map(|a| a.to_string()).unwrap_or_default()),
                         ("server", "true".to_owned()),
                     ]),
                 );
                 let peers = status.membership.voters().count();
                 let state = match status.role {
-                    raft::Role::Leader => "Leader",
-                    raft::Role::Candidate => "Candidate",
+                    raft::Role::Leader if has_leader => "Leader",
+                    raft::Role::Leader | raft::Role::Candidate => "Candidate",
                     raft::Role::Follower | raft::Role::Learner => "Follower",
                     raft::Role::Stopped => "Shutdown",
                 };
-                let contact = match (status.is_leader(), status.last_contact) {
+                let contact = match (status.is_leader() && has_leader, status.last_contact) {
                     (true, _) => "0".to_owned(),
                     (false, Some(at)) => format!("{}ms", at.elapsed().as_millis()),
                     (false, None) => "never".to_owned(),

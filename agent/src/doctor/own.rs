@@ -5,11 +5,8 @@ use crate::{agent::Agent, certificates, server::Server};
 use acl::{Level, Resource};
 use diagnosis::{Finding, Kind, span};
 use raft::DiskProblem;
-use std::time::Duration;
 use types::{RequestError, member::MemberStatus};
 
-/// A server has no leader once it has not heard from one, or as the leader from a quorum, for this long.
-const LEADER_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Probes that only TCP answered, from which on UDP counts as blocked if it answered none.
 const TCP_ONLY_MIN: u64 = 3;
 
@@ -29,9 +26,7 @@ pub(super) fn start_period(agent: &Agent) {
 }
 
 pub(super) fn has_leader(server: &Server) -> bool {
-    let raft = server.consensus.raft();
-    raft.status_now().leader.is_some()
-        && raft.since_leader_contact().is_some_and(|since| since < LEADER_SILENCE_MAX)
+    server.consensus.has_leader()
 }
 
 pub(super) fn findings(agent: &Agent) -> Vec<Finding> {

@@ -303,7 +303,7 @@ fn a_take_over_keeps_the_locks_of_healthy_hosts_and_happens_once() {
     assert_eq!((w.node("server"), w.health("db").0.len()), (None, 1));
     let bytes: Vec<u8> = snapshot::Writer::new(w.store.clone()).flatten().collect();
     assert_eq!(snapshot::restore(&*bytes).unwrap(), w.store);
-    w.ok(host("alive", 1, false, "critical"));
+    w.ok(host("alive", 1, None, "critical"));
     assert!(entry(&w, "alive").session.is_none(), "the session follows the agent's own check");
 
     set(&mut w, "later", "v");
@@ -314,7 +314,7 @@ fn a_take_over_keeps_the_locks_of_healthy_hosts_and_happens_once() {
 #[test]
 fn a_trial_finds_the_external_node_that_a_take_over_would_refuse() {
     let mut w = World::default();
-    w.ok(host("agent", 1, false, "passing"));
+    w.ok(host("agent", 1, None, "passing"));
     for (id, is_accepted) in [(1, false), (2, true)] {
         let (mut consul, mut trial) = (World::default(), catalog::TakeOverTrial::default());
         consul.ok(with(node("outside", id), service("db")));

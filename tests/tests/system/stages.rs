@@ -40,6 +40,22 @@ fn servers_that_leave_together_all_give_up_their_votes() -> Result<()> {
 }
 
 #[test]
+fn a_leader_without_a_quorum_does_not_call_itself_one() -> Result<()> {
+    let mut cluster = Cluster::new(3, 0)?;
+    cluster.start()?;
+    cluster.wait_formed(3)?;
+    let leader = cluster.leader()?;
+    cluster.nodes.iter_mut().filter(|node| node.name != leader).for_each(harness::cluster::Node::kill);
+    let node = cluster.node(&leader)?;
+    let stats = || Some(node.get("/v1/agent/self")?["Stats"].take());
+    let (stats, _) = wait_for("the loss", || stats().filter(|stats| stats["consul"]["leader"] == "false"))?;
+    ensure!(stats["consul"]["leader_addr"] == "" && stats["raft"]["state"] != "Leader", "{stats}");
+    let peers = node.call("GET", "/v1/operator/raft/configuration?stale", "").body;
+    ensure!(peers.matches("\"Leader\":false").count() == 3, "{peers}");
+    Ok(())
+}
+
+#[test]
 fn an_agent_says_that_it_uses_a_stored_gossip_key() -> Result<()> {
     let mut cluster = Cluster::new(1, 0)?;
     for (args, is_stored) in [(vec![], false), (vec!["-encrypt=".to_owned()], true)] {

@@ -406,7 +406,6 @@ pub(crate) async fn read_more(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use put_frame;
     use futures_util::FutureExt as _;
 
     #[tokio::test]

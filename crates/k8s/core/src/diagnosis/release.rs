@@ -107,7 +107,12 @@ impl Component {
             return Some(Finding::error(&self.object, "It is scaled to zero.", "Scale it up."));
         }
         let problem = format!("{} of {} pods are ready.", self.ready, self.desired);
-        let remedy = "See the findings about its pods, or `kubectl describe` it.";
+        let remedy = match (self.component.as_str(), self.ready) {
+            ("server", 0) => {
+                "See the findings about its pods. If most servers have lost their volumes or nodes for good, run `praetor k8s recover`."
+            }
+            _ => "See the findings about its pods, or `kubectl describe` it.",
+        };
         (self.ready < self.desired).then(|| Finding::error(&self.object, problem, remedy))
     }
 }

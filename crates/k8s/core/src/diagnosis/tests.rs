@@ -457,3 +457,15 @@ fn a_probe_that_was_not_rewritten_is_a_warning() {
     assert_says(&of(8080), &["instead of port 8080"]);
     assert!(of(20400).is_empty());
 }
+
+#[test]
+fn only_servers_without_a_ready_one_are_told_to_recover() {
+    for (role, ready, is_told) in [("server", 0, true), ("server", 2, false), ("connect-injector", 0, false)]
+    {
+        let workload = json!({
+            "metadata": { "labels": { "component": role } }, "spec": { "replicas": 3 }, "status": { "readyReplicas": ready },
+        });
+        let found = release::Component::new("StatefulSet", &workload).finding().unwrap();
+        assert_eq!(found.remedy.contains("praetor k8s recover"), is_told, "{role} {ready}");
+    }
+}

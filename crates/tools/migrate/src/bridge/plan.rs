@@ -72,7 +72,7 @@ pub(super) fn decide(nodes: &[Node; 2], members: [Member; 2]) -> Step {
 mod tests {
     use super::*;
     use crate::shape::MIRROR_KEY;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     #[test]
     fn a_host_that_returns_to_consul_is_mirrored_before_it_has_a_serf_check() {
