@@ -4,11 +4,13 @@
 
 use super::{Finding, pods, sidecars};
 use crate::{
+    annotations::Annotations,
     install::{Install, InvalidValue, Login, Servers},
     registration::PodRef,
     sidecar::Settings,
 };
 use k8s_openapi::api::core::v1::Pod;
+use std::collections::BTreeMap;
 use types::names::DEFAULT;
 
 const ROLL: &str = "for example with `kubectl rollout restart`";
@@ -19,6 +21,7 @@ pub(super) struct Current<'a> {
     pod_login: Option<Login>,
     permits_anonymous: bool,
     permits_plaintext: bool,
+    redirects: bool,
 }
 
 /// The effect of one outdated setting.
@@ -29,6 +32,8 @@ enum Effect {
     UntilEnforced(&'static str),
     /// It follows under this condition.
     While(&'static str),
+    /// It follows, but calls can go around it.
+    Bypassed,
 }
 
 fn or_default(name: &str) -> &str {
@@ -54,18 +59,27 @@ impl<'a> Current<'a> {
             pod_login,
             permits_anonymous: is_permissive("global.acls.stage")?,
             permits_plaintext: is_permissive("global.tls.stage")?,
+            redirects: install.section("connectInject.transparentProxy.defaultEnabled")?,
         })
     }
 
     /// One finding for all outdated settings of the pod's proxies: an error if a proxy no longer follows its configuration.
-    pub(super) fn compare(&self, pod: &Pod) -> Option<Finding> {
+    pub(super) fn compare(
+        &self,
+        pod: &Pod,
+        namespace_labels: Option<&BTreeMap<String, String>>,
+    ) -> Option<Finding> {
         let mut all = Vec::from_iter(sidecars::settings(pod).flat_map(|own| self.differences(pod, &own)));
+        all.extend(self.of_redirection(pod, namespace_labels));
         let is_broken = all.iter().any(|(_, effect)| matches!(effect, Effect::Broken));
         all.retain(|(_, effect)| !is_broken || matches!(effect, Effect::Broken));
         let (mut sentences, mut stages) = (Vec::new(), Vec::new());
         for (difference, effect) in all {
             let sentence = match effect {
                 Effect::Broken => format!("{difference}."),
+                Effect::Bypassed => {
+                    format!("{difference}, so calls to its Service bypass its proxy and intentions.")
+                }
                 Effect::While(condition) => format!("{difference}, so its proxy follows only {condition}."),
                 Effect::UntilEnforced(value) => {
                     stages.push(value);
@@ -115,6 +129,20 @@ impl<'a> Current<'a> {
             moved("Consul namespace", &own.namespace, &namespace).filter(|_| !is_component),
         ];
         all.into_iter().flatten().collect()
+    }
+
+    fn of_redirection(
+        &self,
+        pod: &Pod,
+        namespace_labels: Option<&BTreeMap<String, String>>,
+    ) -> Option<(String, Effect)> {
+        let chosen = [pod.metadata.annotations.as_ref(), namespace_labels]
+            .into_iter()
+            .find_map(|settings| Annotations(settings).boolean("transparent-proxy").ok().flatten());
+        let lacks_it = pods::proxy_kind(pod) == Some("sidecar")
+            && sidecars::settings(pod).any(|own| own.redirect.is_none());
+        let text = "The pod was created without transparent proxy, which new pods now get";
+        (lacks_it && chosen.unwrap_or(self.redirects)).then(|| (text.to_owned(), Effect::Bypassed))
     }
 
     fn of_login(&self, own: Option<&Login>, current: Option<&Login>) -> Option<(String, Effect)> {
@@ -248,6 +276,24 @@ mod tests {
                 assert_eq!(found.object, "Pod shop/web");
                 assert_eq!(found.remedy.contains("before enforcing"), is_pending && !is_broken, "{case}");
             }
+        }
+    }
+
+    #[test]
+    fn a_pod_is_named_if_it_lacks_the_transparent_proxy_that_it_would_get() {
+        let with = |is_on: bool| Install {
+            values: json!({ "connectInject": { "transparentProxy": { "defaultEnabled": is_on } } }),
+            ..release("off", "off", &NamespaceMapping::Off)
+        };
+        for (was_on, is_on) in [(false, false), (false, true), (true, false), (true, true)] {
+            let mut pod = injected(&with(was_on));
+            let found = compare(&with(is_on), &pod).map(|found| found.severity);
+            assert_eq!(found, (is_on && !was_on).then_some(Severity::Warning));
+            pod.metadata
+                .annotations
+                .get_or_insert_default()
+                .insert(key("transparent-proxy"), was_on.to_string());
+            assert!(compare(&with(is_on), &pod).is_none());
         }
     }
 

@@ -146,7 +146,9 @@ impl<'a> Diagnoser<'a> {
     /// Compares the settings of a mesh pod's proxies with the release's. An error means that a proxy no longer follows its configuration,
     /// and a warning that it follows only for now.
     pub fn outdated_settings(&self, pod: &Pod) -> Option<Finding> {
-        self.current.compare(pod).filter(|_| self.is_in_scope(pod))
+        self.current
+            .compare(pod, self.namespace_labels.get(names(pod).0).copied())
+            .filter(|_| self.is_in_scope(pod))
     }
 
     fn refusal(&self, pod: &Pod, object: &str) -> Option<Finding> {
