@@ -112,10 +112,10 @@ class Rehearsal:
         host.shows(path, "afar")
         host.api("PUT", path, host.api("GET", path) | {"Description": "changed"})
         assert consul.api("GET", path)["Description"] == "changed"
-        host.api("PUT", "catalog/register?dc=dc1", {"Node": "afar", "Address": "127.0.0.1"})
+        host.api("PUT", "catalog/register", {"Datacenter": "dc1", "Node": "afar", "Address": "127.0.0.1"})
         assert consul.api("GET", "catalog/node/afar")
         host.shows("catalog/node/afar?dc=dc1", "praetor-mirror-of")
-        host.api("PUT", "catalog/deregister?dc=dc1", {"Node": "afar"})
+        host.api("PUT", "catalog/deregister", {"Datacenter": "dc1", "Node": "afar"})
         assert consul.api("GET", "catalog/node/afar") is None
         host.api("PUT", "kv/afar?dc=dc1", 0)
         index = host.request("GET", "kv/afar?dc=dc1").headers["x-consul-index"]
