@@ -57,7 +57,7 @@ fn register(
     definition["Interval"] = "1s".into();
     let body = json!({
         "Node": node, "Address": "192.0.2.1", "NodeMeta": { "external-node": is_external.to_string() },
-        "Service": { "Service": service, "MinHealthPercent": if service == "kept" { 50 } else { 0 } },
+        "Service": { "Service": service, "MinHealthPercent": if service.starts_with("kept") { 50 } else { 0 } },
         "Check": { "Name": service, "ServiceID": service, "Status": "warning", "Definition": definition },
     });
     put(server, "/v1/catalog/register?ns=team", &body)
@@ -97,7 +97,17 @@ fn checkers_share_the_nodes_stay_in_their_networks_and_leave_no_stale_result() -
     register(server, "db0", "tcp", true, json!({ "TCP": app, "ScriptArgs": ["touch", marker] }))?;
     register(server, "db0", "ignored", true, json!({ "ScriptArgs": ["touch", marker] }))?;
     register(server, "plain", "ignored", false, json!({ "TCP": app }))?;
-    register(server, "db0", "kept", true, json!({ "GRPC": app, "DeregisterCriticalServiceAfter": "1s" }))?;
+    // About half of these are overdue before their checker has reported the first failure.
+    let kept = Vec::from_iter((0..10).map(|n| format!("kept{n}")));
+    for service in &kept {
+        register(
+            server,
+            "db0",
+            service,
+            true,
+            json!({ "GRPC": app, "DeregisterCriticalServiceAfter": "1ms" }),
+        )?;
+    }
     register(server, "db0", "dying", true, json!({ "GRPC": app, "DeregisterCriticalServiceAfter": "2s" }))?;
     let imitation =
         json!({ "HTTP": format!("http://{app}/imitate"), "DeregisterCriticalServiceAfter": "2s" });
@@ -140,7 +150,7 @@ fn checkers_share_the_nodes_stay_in_their_networks_and_leave_no_stale_result() -
     )?;
     wait_checks(server, "tcp", 1, "critical", "No agent runs")?;
     wait_checks(server, "outside", outside.len(), "critical", "allowed_networks")?;
-    wait_checks(server, "kept", 1, "critical", "")?;
+    kept.iter().try_for_each(|service| wait_checks(server, service, 1, "critical", ""))?;
     wait_checks(server, "ignored", 2, "warning", "")?;
     forbidden.set_nonblocking(true)?;
     ensure!(forbidden.accept().is_err() && !marker.exists());

@@ -143,7 +143,9 @@ impl ExternalCheck {
     /// The result to write, if it differs from the catalog.
     pub fn pending(&self, now: Duration) -> Option<CheckResult> {
         let (verdict, stored) = (self.verdict.as_ref()?, &self.stored);
-        let is_due = self.deregisters
+        // The servers decide whether the service is below its minimum of healthy instances, so they must know of the failure first.
+        let deregisters = self.deregisters && stored.status == CRITICAL;
+        let is_due = deregisters
             || stored.status != verdict.status
             || (stored.output != verdict.output && now >= self.output_held_until);
         is_due.then(|| CheckResult {
@@ -153,7 +155,7 @@ impl ExternalCheck {
             index: stored.index.modify,
             status: Str::new_static(verdict.status),
             output: verdict.output.clone(),
-            deregisters: self.deregisters,
+            deregisters,
         })
     }
 }
@@ -163,8 +165,8 @@ mod tests {
     use super::*;
     use types::record::HealthCheckDefinition;
 
-    /// Runs one probe per second: `p` passes, `f` fails, `i` is inconclusive. Returns the catalog write after each probe: `.` none, `c`
-    /// critical, `d` deregister.
+    /// Runs one probe per second: `p` passes, `f` fails, `l` fails while the catalog lags, `i` is inconclusive. Returns the catalog write
+    /// after each probe: `.` none, `p` passing, `c` critical, `d` deregister.
     fn writes(probes: &str, critical: u32) -> String {
         let definition = HealthCheckDefinition {
             deregister_critical_service_after: Duration::from_secs(2),
@@ -181,7 +183,16 @@ mod tests {
             let (now, status) = (Duration::from_secs(second), if probe == 'p' { PASSING } else { CRITICAL });
             let seen = Observation { status, output: Str::default(), is_conclusive: probe != 'i' };
             check.observe(seen, FlapThresholds { passing: 0, critical }, now);
-            check.pending(now).map_or('.', |result| if result.deregisters { 'd' } else { 'c' })
+            let Some(result) = check.pending(now) else { return '.' };
+            if probe != 'l' {
+                check
+                    .update(&Arc::new(HealthCheck { status: result.status, ..(*check.stored).clone() }), now);
+            }
+            match status {
+                _ if result.deregisters => 'd',
+                PASSING => 'p',
+                _ => 'c',
+            }
         };
         (0..).zip(probes.chars()).map(step).collect()
     }
@@ -189,12 +200,17 @@ mod tests {
     #[test]
     fn a_success_cancels_one_failure() {
         assert_eq!(writes("ffff", 3), "...c");
-        assert_eq!(writes("ffpfpffpp", 2), "......c..");
+        assert_eq!(writes("ffpfpffpp", 2), "......cp.");
     }
 
     #[test]
     fn only_uninterrupted_failures_of_the_target_deregister() {
-        assert_eq!(writes("ffpfff", 0), "cc.ccd");
-        assert_eq!(writes("iiiiffif", 0), "cccccccc");
+        assert_eq!(writes("ffpfff", 0), "c.pc.d");
+        assert_eq!(writes("iiiiffif", 0), "c.......");
+    }
+
+    #[test]
+    fn the_catalog_has_the_failure_before_the_deregistration() {
+        assert_eq!(writes("lllff", 0), "ccccd");
     }
 }
