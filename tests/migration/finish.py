@@ -69,8 +69,14 @@ def keeps_access_rules() -> None:
     api("db", "PUT", "config", {"Kind": "service-defaults", "Name": "x"})
     assert api("old", "GET", "config/service-defaults/x") and api("db", "GET", "config/service-defaults/x")
     mixed = [{"KV": {"Verb": "set", "Key": "k"}}, {"Node": {"Verb": "get", "Node": {"Node": "db"}}}]
-    foreign = ("PUT", "connect/intentions/exact?source=team/web&destination=db", {"Action": "allow"})
-    for method, path, body in [("PUT", "kv/k?ttl=1m", 1), ("PUT", "txn", mixed), ("GET", "changes/kv/", None), ("PUT", "namespace", {"Name": "team"}), foreign]:
+    exact = "connect/intentions/exact?destination=x&source="
+    for source in ("Default/web", "default/default/web", "*/*"):
+        api("db", "PUT", exact + source, {"Action": "deny"})
+        assert api("old", "GET", "config/service-intentions/x")["Sources"][0]["Name"] == source.rpartition("/")[2]
+        api("db", "DELETE", exact + source)
+    assert request("db", "GET", f"{exact}peer:other/web")[0] == 404
+    foreign = [("PUT", exact + source, {"Action": "allow"}) for source in ("team/web", "sameness-group:all/web", "peer:other/team/web")]
+    for method, path, body in [("PUT", "kv/k?ttl=1m", 1), ("PUT", "txn", mixed), ("GET", "changes/kv/", None), ("PUT", "namespace", {"Name": "team"}), *foreign]:
         status, text = request("db", method, path, body)
         assert status in (400, 500) and "Consul owns this data" in text, f"{method} {path}: {status} {text}"
 

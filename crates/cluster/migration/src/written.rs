@@ -21,6 +21,12 @@ fn field(json: &[u8], name: &str) -> Option<Str> {
 
 /// The node of a transaction's last operation.
 fn last_node(transaction: &[u8]) -> Option<Str> {
+    // A forwarded transaction has only keys or none, so the first operation saves reading a large one.
+    let listed = transaction.trim_ascii_start().strip_prefix(b"[")?;
+    let first: Value = serde_json::Deserializer::from_slice(listed).into_iter().next()?.ok()?;
+    if member(&first, "KV").is_some_and(Value::is_object) {
+        return None;
+    }
     let ops: Vec<Value> = serde_json::from_slice(transaction).ok()?;
     let op = ops.last()?;
     let paths: [&[&str]; 3] = [&["Node", "Node", "Node"], &["Service", "Node"], &["Check", "Check", "Node"]];
@@ -98,7 +104,12 @@ mod tests {
             ("POST /v1/connect/intentions", r#"{"DestinationName":"db"}"#, r#"{"ID":"b"}"#, intentions("db")),
             ("PUT /v1/connect/intentions/b", "{}", "", Some(Copied::Intentions)),
             ("PUT /v1/catalog/deregister", r#"{"node":"n"}"#, "true", Some(Copied::Node("n".into()))),
-            ("PUT /v1/txn", r#"[{"check":{"Check":{"Node":"n"}}}]"#, "{}", Some(Copied::Node("n".into()))),
+            (
+                "PUT /v1/txn",
+                r#" [{"KV":null,"check":{"Check":{"Node":"n"}}}]"#,
+                "{}",
+                Some(Copied::Node("n".into())),
+            ),
             ("PUT /v1/txn", r#"[{"KV":{"Key":"n"}}]"#, "{}", None),
             ("PUT /v1/kv/config", "", "true", None),
             ("PUT /v1/session/create", "", r#"{"ID":"b"}"#, None),

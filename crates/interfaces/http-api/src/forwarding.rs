@@ -66,10 +66,15 @@ fn session(ctx: &Ctx<'_>, body: &[u8]) -> Option<Bytes> {
     Some(body.to_string().into())
 }
 
-/// Whether an end of an intention is outside the default namespace and partition.
+/// Whether an end of an intention excludes the default namespace and partition.
 fn names_namespace(ctx: &Ctx<'_>) -> bool {
     let ends = ["source", "destination"].into_iter().map(|end| ctx.params.get(end));
-    ends.flat_map(|name| name.rsplit('/').skip(1)).any(|scope| scope != "default")
+    // Consul handles a leading peer itself.
+    let local = ends.map(|name| {
+        name.strip_prefix("peer:").and_then(|rest| rest.split_once('/')).map_or(name, |(_, rest)| rest)
+    });
+    let mut scopes = local.flat_map(|name| name.rsplit('/').skip(1));
+    scopes.any(|scope| !["", "*", "default"].iter().any(|own| own.eq_ignore_ascii_case(scope)))
 }
 
 /// Returns `None` for a request that is invalid, or that Consul cannot answer. Its handler then says why.

@@ -4,7 +4,7 @@ use catalog::Store;
 use types::{
     PeerName, RequestError, Tenancy,
     command::{Command, Register},
-    migration::{MIRROR_KEY, Origin},
+    migration::Origin,
     txn::{RowVerb, TxnOp},
 };
 
@@ -16,10 +16,8 @@ const INDEXED: &str = "the index of a mirror is not that of its original: send t
 
 fn is_from_agent(register: &Register) -> bool {
     !register.id.is_empty()
-        && register
-            .node_meta
-            .as_ref()
-            .is_some_and(|meta| meta.contains_key(AGENT_KEY) && !meta.contains_key(MIRROR_KEY))
+        && register.node_meta.as_ref().is_some_and(|meta| meta.contains_key(AGENT_KEY))
+        && !Origin::Consul.is_mirrored(&register.node, register.node_meta.as_ref())
 }
 
 /// Whether `op` compares an index that its client has read.
@@ -79,4 +77,26 @@ pub(super) fn are_consuls(store: &Store, command: &Command, forwards: bool) -> R
     };
     // The bridge would take such a node for a mirror without an original, and delete it. In Consul, that mark means nothing.
     if marks && !are_consuls { refused(MARKED) } else { Ok(are_consuls) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use types::migration::MIRROR_KEY;
+
+    #[test]
+    fn only_the_mark_of_its_own_mirror_hides_an_agent() {
+        for (origin, marked, is_consuls) in
+            [(Origin::Consul, "web", true), (Origin::Consul, "db", false), (Origin::Praetor, "web", false)]
+        {
+            let meta = [(AGENT_KEY.into(), "".into()), (MIRROR_KEY.into(), origin.mark(marked).into())];
+            let register = Register {
+                id: "1".into(),
+                node: "web".into(),
+                node_meta: Some(meta.into()),
+                ..Register::default()
+            };
+            assert_eq!(are_consuls(&Store::new(), &Command::Register(register.into()), true), Ok(is_consuls));
+        }
+    }
 }
