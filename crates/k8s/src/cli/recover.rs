@@ -101,6 +101,11 @@ pub(super) async fn run(args: &Args) -> Result<()> {
             "Replace {name} with an empty server: kubectl delete --wait=false -n {namespace} pvc/{claim}-{name} pod/{name}"
         ))?;
     }
+    if !plan.silent.is_empty() {
+        print(
+            "A pod on a lost node stays Terminating until you delete that Node. Make sure first that the machine is off.",
+        )?;
+    }
     Ok(())
 }
 
