@@ -66,8 +66,8 @@ class Outside:
         address = f"{self.address}:8443"
         self.envoy("mesh-gateway", "-gateway=mesh", "-register", "-address", address, "-wan-address", address, *args)
 
-    def application(self, port: int, text: str) -> None:
-        """Serves `text` over HTTP on a loopback port."""
+    def application(self, port: int, text: str, address: str = "127.0.0.1") -> None:
+        """Serves `text` over HTTP."""
 
         class Handler(http.server.BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
@@ -81,7 +81,7 @@ class Outside:
             def log_message(self, *_: object) -> None:
                 pass
 
-        server = self.stack.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", port), Handler))
+        server = self.stack.enter_context(http.server.ThreadingHTTPServer((address, port), Handler))
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         self.stack.callback(thread.join)

@@ -23,6 +23,7 @@ import walk_clusters
 import walk_cni
 import walk_conformance
 import walk_disk
+import walk_external
 import walk_federation
 import walk_lifecycle
 import walk_lost_server
@@ -35,6 +36,7 @@ import walk_partition
 import walk_peering
 import walk_restart
 import walk_secondary
+import walk_stages
 import walk_transitions
 import walk_tutorial
 import walk_upgrade
@@ -67,6 +69,7 @@ WALKS: dict[str, Callable[[Release], None]] = {
     "cni": walk_cni.run,
     "backup": walk_backup.run,
     "disk": walk_disk.run,
+    "external-servers": walk_external.run,
     "federation": walk_federation.run,
     "federation-acls": walk_federation.run_with_acls,
     "gitops": walk_lifecycle.gitops,
@@ -78,6 +81,7 @@ WALKS: dict[str, Callable[[Release], None]] = {
     "peering": walk_peering.run,
     "restart": walk_restart.run,
     "secondary": walk_secondary.run,
+    "stages": walk_stages.run,
 }
 
 # The end-to-end test (a "walk", in walk_*.py) that needs --old-chart and --old-binaries.
@@ -97,7 +101,7 @@ MESH_CONFORMANCE = "mesh-conformance"
 CONFORMANCE = {"conformance": walk_conformance, MESH_CONFORMANCE: walk_mesh_conformance}
 
 # The tests that install CRDs of the Gateway API.
-WITH_GATEWAY_API = {"ca", "gateway_api", "guides", NODES, *CONFORMANCE}
+WITH_GATEWAY_API = {"ca", "gateway_api", "guides", "stages", NODES, *CONFORMANCE}
 
 # The exit status when the host cannot run the lab.
 UNSUPPORTED = 77

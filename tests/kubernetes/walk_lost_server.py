@@ -1,6 +1,7 @@
 """The leader's node loses power while applications write through each address of the servers."""
 
 import functools
+import re
 import time
 from pathlib import Path
 
@@ -8,6 +9,7 @@ from harness import Api, Release, expect, step, until
 from nodes_site import last_failure, summary
 from steady_load import steady_load
 from walk_nodes import FAILOVER, power
+from walk_operations import lose_volumes, refuses, voters
 from walk_restart import three_voters
 
 VALUES = Path(__file__).resolve().with_name("values") / "lost-server.yaml"
@@ -37,6 +39,18 @@ def install(release: Release) -> None:
     until("the server on the worker leads", worker_leads)
 
 
+def recover(release: Release) -> None:
+    """The server on the worker does not answer, and Kubernetes cannot delete its pod."""
+    lose_volumes(release, 1)
+    refuses(release, "add -lost=consul-server-2")
+    printed = release.cli("recover", "-lost=consul-server-2", "-yes").stdout
+    expect(release.server(0).get("/v1/kv/lost-server?consistent"), "the key is missing")
+    release.cluster.run("sh", "-ec", "\n".join(re.findall(r"kubectl delete .*", printed)))
+    expect("delete that Node" in printed, printed)
+    release.cluster.kubectl("delete", "node", WORKER)
+    voters(release, 3)
+
+
 def run(release: Release) -> None:
     """Measures the failed writes. Those through the node's client agent must end within `FAILOVER` seconds."""
     cluster = release.cluster
@@ -62,3 +76,5 @@ def run(release: Release) -> None:
     through_agent, through_service = map(last_failure, results.values())
     expect(through_service > 0, "no write has noticed the loss")
     expect(through_agent <= FAILOVER, f"writes through the client agent failed until {through_agent:.0f} s")
+    with step("another server loses its volume, and the last one recovers"):
+        recover(release)

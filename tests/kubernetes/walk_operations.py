@@ -10,9 +10,11 @@ import itertools
 import json
 import re
 import shlex
+import tempfile
 import textwrap
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 
 from harness import (
     APP_IMAGE,
@@ -64,8 +66,7 @@ class Page:
                     names.append(name)
         self.function = self.scripts.pop("function")
         self.unused = set(self.scripts)
-        self.directory = release.cluster.scratch / "operations"
-        self.directory.mkdir()
+        self.directory = Path(tempfile.mkdtemp(dir=release.cluster.scratch))
         (self.directory / "packaging").symlink_to(ROOT / "packaging")
 
     def shell(self, script: str, stdin: str = "") -> str:

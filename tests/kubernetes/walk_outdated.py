@@ -137,6 +137,11 @@ def run(release: Release) -> None:
         recreate(release)
     with step("status and doctor share their findings"):
         share_findings(release)
+    remove(release)
+
+
+def remove(release: Release) -> None:
+    """Removes the applications and the release."""
     release.cluster.kubectl("delete", "-n", "default", "-f", "-", stdin="".join(f"---\n{json.dumps(one)}\n" for one in apps()))
     release.cluster.kubectl("delete", "-n", "default", "serviceintentions/price")
     release.uninstall()

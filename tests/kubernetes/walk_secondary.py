@@ -3,9 +3,10 @@
 import json
 import uuid
 
-from harness import EXAMPLES, Cluster, Release, step, until
+from harness import EXAMPLES, Cluster, Release, expect, step, until
 from outside import Outside, outside
-from traffic import HostCall, PodCall, load, needs_intention, reach
+from traffic import Call, HostCall, PodCall, load, needs_intention, reach
+from walk_operations import Page, lose_volumes
 from walk_restart import three_voters
 
 FILES = EXAMPLES / "secondary"
@@ -72,13 +73,50 @@ def servers_answer(release: Release, vm: Outside) -> None:
     until("dc1 reads from dc2", lambda: vm.api.get("/v1/catalog/service/api-v1?dc=dc2"))
 
 
+def operate(release: Release, vm: Outside, calls: tuple[Call, Call]) -> None:
+    """The tasks of the page on operations that differ in a secondary datacenter."""
+    cluster, page = release.cluster, Page(release)
+    page.function = page.function.replace("initial_management", "replication")
+
+    def works() -> None:
+        servers_answer(release, vm)
+        reach(*calls)
+        needs_intention(cluster, *calls)
+        restart(cluster, "default", "deployment/client")
+        reach(*calls)
+
+    with step("the secondary takes stages of its own"), load(*calls):
+        for gossip, stage in (("send", "permissive"), ("enforce", "enforce")):
+            stages = f"global.gossipEncryption.stage={gossip},global.tls.stage={stage},global.acls.stage={stage}"
+            page.shell(f"helm upgrade consul packaging/chart -n consul --reuse-values --wait --wait-for-jobs --set {stages}")
+        servers_answer(release, vm)
+    vm.api.put("/v1/kv/kept?dc=dc2", 1)
+    page.run("backup")
+    with step("the secondary recovers from the loss of two volumes"):
+        lose_volumes(release, 0, 2)
+        page.run("recover", stdin="yes\n")
+        works()
+    with step("the secondary loses all data"):
+        lose_volumes(release, 0, 1, 2)
+        works()
+        expect(vm.api.get("/v1/kv/kept?dc=dc2") is None, "the data has survived")
+    with step("the secondary restores its backup"):
+        page.run("restore")
+        works()
+        expect(vm.api.get("/v1/kv/kept?dc=dc2"), "the key is missing")
+    with step("the primary restores a backup from before the install"):
+        vm.praetor("snapshot", "restore", "before.snap")
+        works()
+
+
 def run(release: Release) -> None:
-    """Federates, then replaces the servers and gateways of both datacenters."""
+    """Federates, then replaces the servers and gateways of both datacenters, and their data."""
     cluster = release.cluster
     calls = HostCall(UPSTREAM_PORT, "billing", "api-v1"), PodCall(cluster, "client", "billing")
     with outside(cluster) as vm:
         with step("the primary datacenter runs outside"):
             secret = create_primary(vm)
+            vm.praetor("snapshot", "save", "before.snap")
 
         with step("helm install of a secondary datacenter"):
             cluster.kubectl("create", "namespace", release.namespace)
@@ -113,6 +151,8 @@ def run(release: Release) -> None:
         with step("without its intention, each call is denied"):
             needs_intention(cluster, *calls)
             needs_intention(cluster, *reversed(calls))
+
+        operate(release, vm, calls)
 
         cluster.kubectl("delete", "-n", "default", *(f"--filename={file}" for file in APPS))
         release.uninstall()
