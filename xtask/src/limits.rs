@@ -2,6 +2,7 @@
 //!
 //! A row of that page ends with a value and a link to its constant: `| … | 128 KiB | [NAME](../../path.rs) |`.
 
+use crate::stated::Value;
 use anyhow::{Context, Result, ensure};
 use std::{fs, path::Path};
 
@@ -38,28 +39,35 @@ fn current(root: &Path, line: &str) -> Result<String> {
 
 /// A constant as the page shows it in place of `old`.
 fn shown(source: &str, name: &str, old: &str) -> Option<String> {
-    match definition(source, name)?.strip_prefix("Duration::from_millis(") {
-        Some(millis) => Some(format!("{} ms", millis.strip_suffix(')')?)),
-        None => Some(format_like(old, constant(source, name)?)),
-    }
+    Some(match constant(source, name)? {
+        Value::Millis(millis) if old.ends_with("ms") || !millis.is_multiple_of(1000) => {
+            format!("{millis} ms")
+        }
+        Value::Millis(millis) => format_like(old, millis / 1000),
+        Value::Number(number) => format_like(old, number),
+    })
 }
 
 fn definition<'a>(source: &'a str, name: &str) -> Option<&'a str> {
     Some(source.split_once(&format!("const {name}: "))?.1.split_once('=')?.1.split_once(';')?.0.trim())
 }
 
-/// The value of a constant made of numbers, `*`, `<<` and other constants of its file. Durations are in seconds.
-fn constant(source: &str, name: &str) -> Option<u64> {
+/// The value of a constant made of numbers, `*`, `<<` and other constants of its file, or of a duration of that.
+pub(crate) fn constant(source: &str, name: &str) -> Option<Value> {
     let text = definition(source, name)?;
-    let text = text.strip_prefix("Duration::from_secs(").and_then(|t| t.strip_suffix(')')).unwrap_or(text);
+    let Some(call) = text.strip_prefix("Duration::from_") else {
+        return number(source, text).map(Value::Number);
+    };
+    let (unit, argument) = call.strip_suffix(')')?.split_once('(')?;
+    let units = [("millis", 1), ("secs", 1000), ("mins", 60_000), ("hours", 3_600_000)];
+    Some(Value::Millis(units.iter().find(|(name, _)| *name == unit)?.1 * number(source, argument)?))
+}
+
+fn number(source: &str, text: &str) -> Option<u64> {
     let (product, shift) = text.split_once("<<").unwrap_or((text, "0"));
     let factor = |text: &str| {
-        text.trim()
-            .trim_end_matches(".0")
-            .replace('_', "")
-            .parse()
-            .ok()
-            .or_else(|| constant(source, text.trim()))
+        let literal = text.trim().trim_end_matches(".0").replace('_', "").parse().ok();
+        literal.or_else(|| number(source, definition(source, text.trim())?))
     };
     Some(product.split('*').map(factor).product::<Option<u64>>()? << factor(shift)?)
 }

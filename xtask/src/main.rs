@@ -10,6 +10,7 @@ mod portability;
 mod proto;
 mod release;
 mod rules;
+mod stated;
 mod string_errors;
 
 use anyhow::{Context, Result, bail};
@@ -23,6 +24,7 @@ fn main() -> Result<()> {
             rules::check(root)?;
             proto::check(root)?;
             limits::check(root)?;
+            stated::check(root)?;
             release::check(root)?;
             let crates = cycles::workspace(root)?;
             cycles::enforce(&crates)?;
