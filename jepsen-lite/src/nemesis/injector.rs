@@ -1,6 +1,6 @@
 //! Injects and heals one kind of fault, and leaves the faults of other nemeses in place.
 
-use super::{Nemesis, STEP, processes::Processes, replay::Replay};
+use super::{Nemesis, STEP, flood::Flood, processes::Processes, replay::Replay};
 use crate::{
     client::{Client, Done, Reply},
     cluster::{Cluster, Server, TIMEOUT},
@@ -30,6 +30,7 @@ pub(super) struct Injector<'a> {
     claimed: Vec<usize>,
     /// The server whose file descriptor limit was lowered, with its process epoch (see `Server::epoch`) and its previous limit.
     limited: Option<(usize, u32, u64)>,
+    flood: Option<Flood>,
 }
 
 impl<'a> Injector<'a> {
@@ -41,7 +42,18 @@ impl<'a> Injector<'a> {
         round: usize,
     ) -> Self {
         let (cluster, claimed) = (processes.cluster, Vec::new());
-        Self { kind, rng, round, cluster, processes, replay, datacenter: 0..0, claimed, limited: None }
+        Self {
+            kind,
+            rng,
+            round,
+            cluster,
+            processes,
+            replay,
+            datacenter: 0..0,
+            claimed,
+            limited: None,
+            flood: None,
+        }
     }
 
     /// Injects the next fault and returns its description. `None` if the target servers are down or claimed by other nemeses.
@@ -106,6 +118,11 @@ impl<'a> Injector<'a> {
                 format!("{megabits} Mbit/s for {}", self.names(&[victim]))
             }
             Nemesis::Descriptors => return Ok(self.limit_descriptors()),
+            Nemesis::Overload => {
+                let server = &cluster.servers[self.leader_or_any()];
+                self.flood = Some(Flood::start(server.http()));
+                format!("flood of {}", server.name)
+            }
         }))
     }
 
@@ -122,6 +139,7 @@ impl<'a> Injector<'a> {
             Nemesis::Clock => servers.iter().try_for_each(|server| server.clock()?.set(0)),
             Nemesis::DiskFull => servers.iter().try_for_each(|server| server.disk().map(|disk| disk.free())),
             Nemesis::SlowDisk => servers.iter().try_for_each(|server| server.syncs()?.delay(Duration::ZERO)),
+            Nemesis::Overload => self.flood.take().map_or(Ok(()), Flood::end),
             Nemesis::Descriptors => {
                 if let Some((n, epoch, limit)) = self.limited.take() {
                     servers[n].limit_descriptors(epoch, limit);

@@ -4,6 +4,7 @@
 //! `processes` stops two nemeses from controlling the same server. `progress` checks liveness with a slow disk or link.
 
 mod attack;
+mod flood;
 mod injector;
 mod mix;
 mod processes;
@@ -54,11 +55,13 @@ pub enum Nemesis {
     Bandwidth,
     /// A server cannot open files or sockets.
     Descriptors,
+    /// A server gets more costly requests than it can answer.
+    Overload,
 }
 
 impl Nemesis {
     /// All nemeses.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::None,
         Self::Kill,
         Self::Pause,
@@ -72,6 +75,7 @@ impl Nemesis {
         Self::SlowDisk,
         Self::Bandwidth,
         Self::Descriptors,
+        Self::Overload,
     ];
 
     /// The name on the command line.
@@ -90,6 +94,7 @@ impl Nemesis {
             Self::SlowDisk => "slow-disk",
             Self::Bandwidth => "bandwidth",
             Self::Descriptors => "descriptors",
+            Self::Overload => "overload",
         }
     }
 
@@ -109,6 +114,9 @@ impl Nemesis {
             Self::SlowDisk => "syncs of all servers or of one take up to 2 s, or the leader's hang",
             Self::Bandwidth => "one server's links carry 1 to 8 Mbit/s",
             Self::Descriptors => "one server has no free descriptors, or two",
+            Self::Overload => {
+                "100 callers send costly requests to one server, or to the leader, without a pause"
+            }
         }
     }
 
@@ -121,7 +129,13 @@ impl Nemesis {
     pub const fn servers_min(self) -> usize {
         match self {
             Self::Partition | Self::Delay | Self::Loss | Self::Membership | Self::Replay => 2,
-            Self::None | Self::Kill | Self::Pause | Self::Clock | Self::DiskFull | Self::Descriptors => 1,
+            Self::None
+            | Self::Kill
+            | Self::Pause
+            | Self::Clock
+            | Self::DiskFull
+            | Self::Descriptors
+            | Self::Overload => 1,
             // The liveness checks of these nemeses stop one server, and the others must still form a quorum.
             Self::SlowDisk | Self::Bandwidth => 3,
         }

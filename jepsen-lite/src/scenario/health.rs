@@ -108,7 +108,9 @@ fn await_failures(stage: &Stage<'_>) -> Result<Verdict> {
 
 /// Runs all nemeses for the stage's time, and watches the hosts meanwhile.
 fn attack(stage: &Stage<'_>) -> Result<Verdict> {
-    let (mix, plan) = (Mix::from_iter(Nemesis::ALL), Plan::new(stage.observe, stage.cluster.setup().seed));
+    // `jepsen-lite overload` checks health under floods, on an otherwise idle host.
+    let mix = Mix::from_iter(Nemesis::ALL.into_iter().filter(|kind| *kind != Nemesis::Overload));
+    let plan = Plan::new(stage.observe, stage.cluster.setup().seed);
     let (attack, end) = (Attack::new(&mix, stage.cluster, &plan), Instant::now() + stage.observe);
     let over = || Instant::now() >= end || (stage.stop)();
     std::thread::scope(|scope| {
