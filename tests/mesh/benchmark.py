@@ -7,7 +7,6 @@ import argparse
 import contextlib
 import http.client
 import itertools
-import json
 import sys
 import threading
 import time
@@ -21,7 +20,6 @@ import datacenter
 from cases import Case
 from datacenter import Datacenter, Programs, ask, free_port, upstream
 from disruptions import healthy
-from metric_tags import RELEASED
 from survival import lose
 
 if TYPE_CHECKING:
@@ -103,8 +101,8 @@ def count_failures(rows: Rows, event: str, protocol: str, dc: Datacenter) -> Non
     rows[f"{event}, {protocol.upper()}"].append(f"{outcomes.count(False):,} of {len(outcomes):,}")
 
 
-def time_start(rows: Rows, count: int, flags: tuple[str, ...], config: dict[str, str], dc: Datacenter) -> None:
-    dc.entry("proxy-defaults", "global", Config={"protocol": "http", "xds_fetch_timeout_ms": 0, **config})
+def time_start(rows: Rows, count: int, flags: tuple[str, ...], dc: Datacenter) -> None:
+    dc.entry("proxy-defaults", "global", Config={"protocol": "http", "xds_fetch_timeout_ms": 0})
     upstreams = [upstream(f"service-{number}", 10_000 + number) for number in range(count)]
     dc.put("/v1/agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": {"Proxy": {"Upstreams": upstreams}}}})
     began = time.monotonic()
@@ -136,11 +134,10 @@ def main() -> None:
             run(proxies, partial(count_failures, rows, event, protocol))
         print_table(["Event", "Built-in", "Envoy"], rows)
     else:
-        released = {"envoy_stats_config_json": json.dumps({"stats_tags": RELEASED})}
         for count in (50, 500):
-            for proxies, flags, config in (("built-in", (), {}), ("envoy", (), {}), ("envoy", ("-omit-deprecated-tags",), {}), ("envoy", (), released)):
-                run(proxies, partial(time_start, rows, count, flags, config))
-        print_table(["Upstreams", "Built-in", "Envoy", "Envoy with `-omit-deprecated-tags`", "Envoy with the tags of 0.2.0"], rows)
+            for proxies, flags in (("built-in", ()), ("envoy", ()), ("envoy", ("-omit-deprecated-tags",))):
+                run(proxies, partial(time_start, rows, count, flags))
+        print_table(["Upstreams", "Built-in", "Envoy", "Envoy with `-omit-deprecated-tags`"], rows)
 
 
 if __name__ == "__main__":

@@ -15,6 +15,11 @@ const VERSIONED_FILES: [(&str, &str); 5] = [
     ("docs/how-to/kubernetes-setups.md", "praetor:VERSION"),
 ];
 
+/// `.ci/soak release` writes their tables, and puts [`MEASURED_WITH`] before the version of each.
+const PAGES_WITH_RESULTS: [&str; 3] =
+    ["README.md", "docs/reference/benchmarks.md", "docs/reference/testing.md"];
+const MEASURED_WITH: &str = "<!--version-->";
+
 pub(crate) fn check(root: &Path) -> Result<()> {
     for (file, text) in VERSIONED_FILES {
         let text = text.replace("VERSION", VERSION);
@@ -31,9 +36,46 @@ fn changelog(text: &str, version: &str) -> Result<()> {
     Ok(())
 }
 
+/// Fails unless all results that the pages show were measured with this version.
+pub(crate) fn check_results(root: &Path) -> Result<()> {
+    let mut stale = Vec::new();
+    for page in PAGES_WITH_RESULTS {
+        let text = fs::read_to_string(root.join(page))?;
+        ensure!(text.contains(MEASURED_WITH), "{page} has no results");
+        stale.extend(
+            other_versions(&text, VERSION).map(|line| format!("{page}: {}", line.replace(MEASURED_WITH, ""))),
+        );
+    }
+    ensure!(
+        stale.is_empty(),
+        "these results are not of {VERSION}. Run their parts of `.ci/soak release`, or pass --allow-stale-results:\n{}",
+        stale.join("\n")
+    );
+    Ok(())
+}
+
+/// The lines that have results of another version, or of none.
+fn other_versions<'a>(page: &'a str, version: &'a str) -> impl Iterator<Item = &'a str> {
+    page.lines().filter(move |line| {
+        line.split(MEASURED_WITH).skip(1).any(|rest| rest.split(' ').next() != Some(version))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn results_count_only_for_their_own_version() {
+        for (version, is_current) in
+            [("0.4.0", true), ("0.3.0", false), ("0.4.0-dev", false), ("none", false)]
+        {
+            let page = format!(
+                "Measured with {MEASURED_WITH}0.4.0 on a VM.\n| `soak` | {MEASURED_WITH}{version} | 0.4.0 |"
+            );
+            assert_eq!(other_versions(&page, "0.4.0").count(), usize::from(!is_current), "{version}");
+        }
+    }
 
     #[test]
     fn a_new_section_needs_a_new_version() {

@@ -24,6 +24,11 @@ fn wrong_pages_fail() -> Result<()> {
 }
 
 #[test]
+fn results_reach_their_pages() -> Result<()> {
+    passes(&mut script_with(&program("python3")?, "release/selftest.py")?)
+}
+
+#[test]
 fn first_datacenter() -> Result<()> {
     follow("tutorials/first-datacenter.md")
 }

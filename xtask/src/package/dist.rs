@@ -12,11 +12,13 @@ use std::{
 };
 
 const HELP: &str =
-    "usage: cargo xtask dist|build [--target TRIPLE]... [--profile NAME] [--binaries DIR] [--out DIR]
+    "usage: cargo xtask dist|build [--target TRIPLE]... [--profile NAME] [--binaries DIR] [--out DIR] [--allow-stale-results]
   --target    only this target; by default all, but macOS only with --binaries, because it is built on a Mac
   --profile   how the programs are built; release by default
   --binaries  takes the programs from DIR/TRIPLE/ instead of building them
-  --out       where the files go, which must be empty; target/artifacts by default";
+  --out       where the files go, which must be empty; target/artifacts by default
+  --allow-stale-results
+              packages a manual whose test results and benchmarks are not of this version";
 
 #[derive(Debug, Default)]
 pub(crate) struct Options {
@@ -24,6 +26,7 @@ pub(crate) struct Options {
     profile: Option<String>,
     binaries: Option<PathBuf>,
     out: Option<PathBuf>,
+    allows_stale_results: bool,
 }
 
 impl Options {
@@ -37,6 +40,7 @@ impl Options {
                 "--profile" => options.profile = Some(value()?),
                 "--binaries" => options.binaries = Some(value()?.into()),
                 "--out" => options.out = Some(value()?.into()),
+                "--allow-stale-results" => options.allows_stale_results = true,
                 _ => bail!("unknown argument {name}\n{HELP}"),
             }
         }
@@ -76,6 +80,9 @@ pub(crate) fn build(root: &Path, options: &Options) -> Result<()> {
 /// Writes the release files and prints their checksums. A failure leaves no files.
 pub(crate) fn dist(root: &Path, options: &Options) -> Result<()> {
     // Check these inputs first, because the builds take hours.
+    if !options.allows_stale_results {
+        crate::release::check_results(root)?;
+    }
     let (maintainer, time) = (&debian::maintainer(root)?, commit_time(root)?);
     let tools = |target: &Target| match target.system {
         System::Glibc => &["apt-get", "dpkg-deb", "readelf", "rpmbuild"][..],
