@@ -1,4 +1,4 @@
-# An API gateway in front of api-v1 (mesh/api.yaml). Needs the Gateway API's CRDs: see docs/how-to/kubernetes-gateway-api.md.
+# An API gateway in front of api-v1 (mesh/api.yaml). Needs the Gateway API's CRDs: see docs/how-to/kubernetes-resources.md#gateway-api.
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata:

@@ -20,7 +20,7 @@ READY = "Ready after"
 
 def run_demo(session: Session, program: Path, directory: Path) -> None:
     """Runs the demo in a network namespace until it is ready, and interrupts it."""
-    command = [session.praetor.with_name("test-runner"), "enter", program, "demo"]
+    command = (session.praetor.with_name("test-runner"), "enter", program, "demo")
     with subprocess.Popen(command, cwd=directory, env={"PATH": os.defpath + ":/usr/sbin"}, stdout=subprocess.PIPE, text=True) as demo:
         is_ready = False
         for line in demo.stdout or ():
@@ -56,7 +56,7 @@ def with_cargo(session: Session) -> str:
         peak, began = pool.submit(peak_memory), time.monotonic()
         try:
             places = ("--root", directory, "--target-dir", directory / "target")
-            session.run("cargo", "install", "--quiet", "--locked", "--git", ROOT.as_uri(), *places, "praetor", directory=directory, **PLAIN)
+            session.run("env", "--chdir", directory, "cargo", "install", "--quiet", "--locked", "--git", ROOT.as_uri(), *places, "praetor", **PLAIN)
         finally:
             done.set()
         rows = [["Time", f"{(time.monotonic() - began) / 60:.0f} min"], ["Peak anonymous memory", f"{peak.result() / (1 << 20):.1f} GiB"]]

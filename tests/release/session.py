@@ -26,14 +26,14 @@ class Session:
     seed: int
     log: Path
 
-    def run(self, *command: str | Path, directory: Path = ROOT, **variables: str) -> str:
+    def run(self, *command: str | Path, **variables: str) -> str:
         """Runs a command, shows and logs its output, and returns that."""
         print("+", *command, flush=True)
         environment, lines = os.environ | variables, []
         with (
             self.log.open("a") as log,
             subprocess.Popen(
-                command, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
+                command, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
             ) as process,
         ):
             for line in process.stdout or ():

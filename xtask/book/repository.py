@@ -70,6 +70,8 @@ def main() -> None:
     root = Path(context["root"])
     pages = [chapter for chapter in chapters(book["items"]) if chapter["path"]]
     listed = {chapter["source_path"] for chapter in pages} | {"SUMMARY.md"}
+    # A page that has moved keeps a line with a link, for readers of the repository.
+    listed |= {old.removeprefix("/").removesuffix(".html") + ".md" for old in context["config"]["output"]["html"]["redirect"] if "#" not in old}
     if unlisted := {str(path.relative_to(root / "docs")) for path in (root / "docs").rglob("*.md")} - listed:
         sys.exit(f"docs/SUMMARY.md lacks {', '.join(sorted(unlisted))}")
     for chapter in pages:

@@ -31,7 +31,7 @@ pub(super) fn binaries(root: &Path, profile: &str, names: &[&str]) -> Result<Pat
 /// Builds all binaries of a target and returns their directory. Zig provides the C libraries for Linux, and MinGW for Windows.
 pub(super) fn for_target(root: &Path, profile: &str, target: Target) -> Result<PathBuf> {
     build_with(|| Command::new(cargo()), root, profile, target.binaries(), Some(target))
-        .with_context(|| format!("{}; docs/how-to/install.md lists the tools", target.triple()))
+        .with_context(|| format!("{}; packaging/README.md lists the tools", target.triple()))
 }
 
 fn build_with(
