@@ -17,7 +17,8 @@ PROXY_ROWS = {
     for protocol, name in (("http1", "HTTP/1.1"), ("grpc", "gRPC"))
     for connections, count in (("c64", 64), ("single", 1))
 }
-FLEET_ROWS = r"all services|CPU$|private memory|traffic|doctor: |DNS in|every agent lists them|served a read|peak"
+FLEET_ROWS = r"all services|(client|leader): (CPU|private)|traffic|idle, doctor: |DNS in|every agent lists them|served a read|peak"
+FEATURE_ROWS = r"change query|overwrite|first replication|external TCP"
 SIZING_ROWS = r"blocking queries$|^CPU, |^private memory, |descriptors|reaches"
 
 
@@ -88,8 +89,8 @@ def static(session: Session) -> Tables:
 
 def fleet_table(output: str) -> str:
     """The main figures of `bench fleet`."""
-    rows = (row for row in rows_of(output) if re.search(FLEET_ROWS, row[1]))
-    return table(["Measurement", "Result"], ([f"{capitalized(phase)}, {figure}", value] for phase, figure, value in rows))
+    rows = ((f"{phase}, {figure}", value) for phase, figure, value in rows_of(output))
+    return table(["Measurement", "Result"], ([capitalized(label), value] for label, value in rows if re.search(FLEET_ROWS, label)))
 
 
 def gossip(session: Session) -> Tables:
@@ -159,7 +160,7 @@ def proxy_failures(session: Session) -> Tables:
 def features(session: Session) -> Tables:
     """Costs at ten times the usual size."""
     keep("growth", session.bench("growth"))
-    return {"features": printed(session.run(sys.executable, "-B", "bench/features/run.py", session.release()))}
+    return {"features": printed(keep("features", session.run(sys.executable, "-B", "bench/features/run.py", session.release())), rows=FEATURE_ROWS)}
 
 
 ALL: dict[str, Callable[[Session], Tables]] = {
