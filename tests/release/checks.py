@@ -62,8 +62,8 @@ def faults(session: Session) -> str:
 
 
 def soak(session: Session) -> str:
-    """Two datacenters under all nemeses at once."""
-    output = session.jepsen("soak", "--binary", session.release(), "--time", "2h", "--seed", str(session.seed), "--keep")
+    """Two datacenters under all nemeses at once, in the build that has assertions."""
+    output = session.jepsen("soak", "--binary", session.praetor, "--time", "2h", "--seed", str(session.seed), "--keep")
     rounds, operations, injected = map(int, find(r"^(\d+) rounds in \d+ s, 0 failed; (\d+) operations, (\d+) faults", output).groups())
     rows = re.findall(r"^(\S+) +(memory, MiB|descriptors) +(\S+) +(\S+) +(\S+) +ok$", output, re.MULTILINE)
     write_block("soak", table(["Minimum in a quarter of the run", "Second", "Third", "Fourth"], ([f"`{server}`: {what}", *minima] for server, what, *minima in rows)))

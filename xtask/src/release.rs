@@ -43,7 +43,7 @@ pub(crate) fn check_results(root: &Path) -> Result<()> {
         let text = fs::read_to_string(root.join(page))?;
         ensure!(text.contains(MEASURED_WITH), "{page} has no results");
         stale.extend(
-            other_versions(&text, VERSION).map(|line| format!("{page}: {}", line.replace(MEASURED_WITH, ""))),
+            other_versions(&text, VERSION).map(|(line, version)| format!("{page}:{line}: {version}")),
         );
     }
     ensure!(
@@ -54,11 +54,12 @@ pub(crate) fn check_results(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The lines that have results of another version, or of none.
-fn other_versions<'a>(page: &'a str, version: &'a str) -> impl Iterator<Item = &'a str> {
-    page.lines().filter(move |line| {
-        line.split(MEASURED_WITH).skip(1).any(|rest| rest.split(' ').next() != Some(version))
-    })
+/// The line number and the version of each result that is not of `version`.
+fn other_versions<'a>(page: &'a str, version: &'a str) -> impl Iterator<Item = (usize, &'a str)> {
+    let stamp = |(number, line): (usize, &'a str)| {
+        Some((number, line.split_once(MEASURED_WITH)?.1.split(' ').next()?))
+    };
+    (1..).zip(page.lines()).filter_map(stamp).filter(move |(_, found)| *found != version)
 }
 
 #[cfg(test)]
