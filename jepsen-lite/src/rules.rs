@@ -185,6 +185,9 @@ pub fn set(calls: &[Call<Op>]) -> Option<Finding> {
     None
 }
 
+/// Ends the description of a finding of [`lock_delay`], before the delay.
+pub const LOCK_DELAY: &str = "the lock-delay is";
+
 /// Checks that a lock is not acquired for `delay` µs after its holder's session is destroyed.
 /// `calls` must belong to one key, and must not include releases.
 pub fn lock_delay(calls: &[Call<Op>], delay: u64) -> Option<Finding> {
@@ -197,7 +200,7 @@ pub fn lock_delay(calls: &[Call<Op>], delay: u64) -> Option<Finding> {
         if let Some(early) = ok(calls).filter(acquired).find(early) {
             let (ms, all) = ((early.end - destroyed.start) / 1000, delay / 1000);
             let what = format!(
-                "the lock was acquired {ms} ms after its holder's session was destroyed, the lock-delay is {all} ms"
+                "the lock was acquired {ms} ms after its holder's session was destroyed, {LOCK_DELAY} {all} ms"
             );
             return Some(finding(what, &[held, destroyed, early]));
         }

@@ -11,6 +11,7 @@ use crate::{
     cluster::{Cluster, Server, TIMEOUT},
     history::{self, Call, Outcome},
     ops::Op,
+    rules::LOCK_DELAY,
     run::{StopOnDrop, is_write, time_of_last_reads, unanswered},
     workload::{self, Shared, Worker, Workload},
 };
@@ -35,6 +36,8 @@ pub(super) struct Leg<'a> {
     pub(super) turn: [usize; 3],
     pub(super) seed: u64,
     pub(super) verbose: bool,
+    /// Whether both releases time lock delays by the log's clock. Otherwise an old leader ends one early, by what that clock lags.
+    pub(super) keeps_lock_delays: bool,
     pub(super) mesh: &'a Mesh<'a>,
     pub(super) name: &'static str,
     pub(super) interrupted: &'a (dyn Fn() -> bool + Sync),
@@ -118,7 +121,12 @@ impl Leg<'_> {
             for ((workload, shared), calls) in groups.iter().zip(&mut calls) {
                 self.last_reads(*workload, shared, calls, &mut row);
                 let checked = workload.check(calls);
-                row.broken.extend(checked.broken);
+                row.broken.extend(
+                    checked
+                        .broken
+                        .into_iter()
+                        .filter(|one| self.keeps_lock_delays || !one.what.contains(LOCK_DELAY)),
+                );
                 row.failures.extend(checked.undecided.iter().map(|key| format!("{key}: undecided")));
             }
             row.lost.extend(expected.differences());

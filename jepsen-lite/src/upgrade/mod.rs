@@ -88,6 +88,7 @@ fn upgrade_and_roll_back(
         turn,
         seed: plan.seed,
         verbose: plan.verbose,
+        keeps_lock_delays: plan.from.format >= 5,
         mesh: &mesh,
         name: "upgrade",
         interrupted,

@@ -215,7 +215,8 @@ fn check_refusal(cluster: &Cluster, old: &Release) -> Result<()> {
     );
     let after = files(&server.data())?;
     let mut changed: Vec<_> = before.keys().chain(after.keys()).collect();
-    changed.retain(|path| before.get(*path) != after.get(*path));
+    // Each release writes its own instructions for a recovery into `peers.info`.
+    changed.retain(|path| before.get(*path) != after.get(*path) && !path.ends_with("peers.info"));
     ensure!(changed.is_empty(), "the old release refuses format {FORMAT}, but changes {changed:?}");
     Ok(())
 }
