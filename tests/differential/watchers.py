@@ -28,6 +28,7 @@ class Watcher:
         self.player, self.step = player, step
         self.connection = Connection(player.agent.node, player.agent.address)
         self.path, self.index, self.body = "", 0, None
+        self.has_woken = False
 
     def check(self) -> str | None:
         """Reads again after a write, and returns any violation."""
@@ -49,13 +50,22 @@ class Watcher:
         self.path, self.index, self.body = path, index, answer.body
         self.close()
         if self.index:
-            self.connection.start("GET", f"{path}{'&' if '?' in path else '?'}index={self.index}&wait=5m")
+            self.block()
         return problem
+
+    def block(self) -> None:
+        self.connection.start("GET", f"{self.path}{'&' if '?' in self.path else '?'}index={self.index}&wait=5m")
 
     def await_wake(self, current: Response, above: int | None) -> str | None:
         if not select.select([self.connection.http.sock], [], [], WAKE_TIMEOUT)[0]:
             return "changed without waking its blocking query"
-        woken = self.connection.finish()
+        woken, is_first = self.connection.finish(), not self.has_woken
+        self.has_woken = True
+        if is_first and woken.change_index == self.index:
+            # The restore before the episode ends one query at a client agent, which cannot know that its caller has the new rows.
+            self.close()
+            self.block()
+            return self.await_wake(current, above)
         if woken.status != current.status or (above and woken.change_index <= above):
             return f"its blocking query returned {woken.status} without the change"
         return None

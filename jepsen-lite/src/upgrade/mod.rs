@@ -88,7 +88,7 @@ fn upgrade_and_roll_back(
         turn,
         seed: plan.seed,
         verbose: plan.verbose,
-        keeps_lock_delays: plan.from.format >= 5,
+        keeps_lock_delays: plan.from.has_log_clock && plan.to.has_log_clock,
         mesh: &mesh,
         name: "upgrade",
         interrupted,

@@ -13,11 +13,13 @@ pub struct Release {
     pub format: u8,
     /// Whether the binary reads and writes format 4.
     pub has_format_4: bool,
+    /// Whether its leader times lock delays by the log's clock, which came with format 5.
+    pub has_log_clock: bool,
 }
 
 impl Release {
     /// Infers a binary's storage format from its subcommands, because no release reports its format. The built-in proxy came with format 2,
-    /// peering with format 3, and `operator format` with format 4.
+    /// peering with format 3, `operator format` with format 4, and `operator external-checks` with format 5.
     ///
     /// # Errors
     /// The binary does not run, or does not know those commands.
@@ -36,8 +38,13 @@ impl Release {
         };
         let operator = clean_command(binary).args(["operator", "-help"]).output()?;
         let commands = String::from_utf8_lossy(&operator.stdout);
-        let has_format_4 = commands.lines().any(|line| line.split_whitespace().next() == Some("format"));
-        Ok(Self { binary: binary.canonicalize()?, format, has_format_4 })
+        let has = |name| commands.lines().any(|line| line.split_whitespace().next() == Some(name));
+        Ok(Self {
+            binary: binary.canonicalize()?,
+            format,
+            has_format_4: has("format"),
+            has_log_clock: has("external-checks"),
+        })
     }
 
     /// Whether the binary has `connect proxy`.

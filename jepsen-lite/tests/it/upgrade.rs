@@ -9,7 +9,10 @@ use jepsen_lite::{
 #[test]
 fn agents_are_replaced_one_after_the_other() -> Result<()> {
     let release = Release::of(&harness::process::binary()?)?;
-    ensure!(release.format == 3 && release.has_format_4, "taken for an earlier release: {release:?}");
+    ensure!(
+        release.format == 3 && release.has_format_4 && release.has_log_clock,
+        "taken for an earlier release: {release:?}"
+    );
     let dir = harness::scratch("test-")?;
     let spaces = Capabilities::probe(dir.path()).net.is_none();
     let (from, to, dir) = (release.clone(), release, dir.path().join("data"));
