@@ -3,7 +3,7 @@
 use crate::Service;
 use types::{
     DatacenterName, SecretToken,
-    query::{Query, QueryOptions},
+    query::{Query, QueryOptions, ServiceLookup},
 };
 
 /// The longest text in the key of a stream. Reads with longer ones are passed on.
@@ -32,6 +32,8 @@ impl Key {
             return None;
         }
         let (listing, tenancy, names) = match query {
+            // Its listing needs a permission that this read does not.
+            Query::ServiceNodes { lookup: ServiceLookup::Connect, .. } => return None,
             Query::ServiceHealth { tenancy, peer, service, lookup, .. }
             | Query::ServiceNodes { tenancy, peer, service, lookup, .. } => {
                 let all = Query::ServiceHealth {

@@ -573,11 +573,11 @@ fn step() -> impl Strategy<Value = Option<Command>> {
 
 fn reads() -> Vec<(Query, QueryOptions)> {
     let (tenancy, plain) = (Tenancy::default, || as_user(Consistency::Default));
-    let catalog = Query::ServiceNodes {
+    let catalog = |lookup| Query::ServiceNodes {
         tenancy: tenancy(),
         peer: PeerName::default(),
         service: "db".into(),
-        lookup: ServiceLookup::Plain,
+        lookup,
         tags: vec!["v2".into()],
     };
     vec![
@@ -585,10 +585,26 @@ fn reads() -> Vec<(Query, QueryOptions)> {
         (health("web", &["v1"], true), plain()),
         (health("db", &[], false), QueryOptions { node_meta: vec![("rack".into(), "v1".into())], ..plain() }),
         (web(), QueryOptions { filter: Some(r#"Node.Node != "n1""#.into()), ..plain() }),
-        (catalog, QueryOptions { filter: Some(r#"Node != "n0""#.into()), ..plain() }),
+        (catalog(ServiceLookup::Plain), QueryOptions { filter: Some(r#"Node != "n0""#.into()), ..plain() }),
+        (catalog(ServiceLookup::Connect), plain()),
         (Query::KvList { tenancy: tenancy(), prefix: "a/".into() }, plain()),
         (Query::KvKeys { tenancy: tenancy(), prefix: "a/".into(), separator: "/".into() }, plain()),
     ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocking_query_is_denied_only_if_the_leader_denies_it() {
+    let site = Site::start().await;
+    for rules in [READS_ALL, READS_SOME, ""] {
+        site.write(grant(rules, false)).await;
+        sleep(MOMENT).await;
+        for (query, options) in reads() {
+            let options = QueryOptions { min_index: 1, max_wait: Some(MOMENT), ..options };
+            let expected = site.world.dc1(0).service.query(query.clone(), options.clone()).await;
+            let response = site.streams.query(query.clone(), options).await;
+            assert_eq!(response.err(), expected.err(), "{query:?} with {rules:?}");
+        }
+    }
 }
 
 proptest! {
