@@ -29,11 +29,13 @@ BASE = {
     "disable_update_check": True,
     "acl": {"tokens": {"agent_recovery": MANAGEMENT_TOKEN}},
 }
-# Keys that Consul Community Edition lacks, and those that make an agent use a socket or a program of the host.
+# Keys that Consul Community Edition 1.21 lacks, and those that make an agent use a socket or a program of the host.
 LEFT_OUT = re.compile(
     r"audit|log_libraries|migration|unknown_node_grace_period|read_replica|acl\.tokens\.(initial_nodes|migration_bridge)|autopilot\.redundancy_zone_tag"
     r"|external_checks|autopilot\.upgrade_version_tag|autopilot\.disable_upgrade_migration"
     r"|(.*\.)?(destination_)?(namespace|partition)$|service\.ports|.*local_service_ports|.*destination_port|service\.proxy\.expose\.port"
+    r"|.*min_health_percent|disable_kv_key_validation|http_config\.\w+_timeout|limits\.(grpc_max_conns_per_client|http_max_request_body_size)"
+    r"|telemetry\.certificate|.*tls_ecdh_curves"
     r"|enable_syslog|enable_(local_)?script_checks|check\.(docker_container_id|os_service)"
 )
 # With these keys, an agent responds at another address, or only after reaching a server or joining its gossip pool.
