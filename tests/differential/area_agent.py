@@ -33,7 +33,7 @@ def register(r: Dice) -> Step:
         Address=r.one("10.1.0.9", "2001:db8::9", "host.example"),
     )
     if "EnableTagOverride" in body:
-        # In both programs, a full sync just before the write would keep the tags that the catalog has for this ID.
+        # A full sync just before the write keeps the tags that the catalog has for this ID, so other tags would depend on timing.
         body |= {"ID": "override", "Tags": TAGS}
     body |= r.some(0.1, Weights={"Passing": r.one(0, 3), "Warning": 1}, TaggedAddresses={"wan": {"Address": "192.0.2.9", "Port": 90}})
     # Give the sidecar a TTL check, because the default sidecar checks could change their status at any time.

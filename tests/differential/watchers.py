@@ -6,6 +6,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from datacenters import Connection
+from steps import CLIENT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,7 +29,7 @@ class Watcher:
         self.player, self.step = player, step
         self.connection = Connection(player.agent.node, player.agent.address)
         self.path, self.index, self.body = "", 0, None
-        self.has_woken = False
+        self.may_wake_early = player.agent.node == CLIENT
 
     def check(self) -> str | None:
         """Reads again after a write, and returns any violation."""
@@ -59,9 +60,9 @@ class Watcher:
     def await_wake(self, current: Response, above: int | None) -> str | None:
         if not select.select([self.connection.http.sock], [], [], WAKE_TIMEOUT)[0]:
             return "changed without waking its blocking query"
-        woken, is_first = self.connection.finish(), not self.has_woken
-        self.has_woken = True
-        if is_first and woken.change_index == self.index:
+        woken, is_excused = self.connection.finish(), self.may_wake_early
+        self.may_wake_early = False
+        if is_excused and woken.change_index == self.index:
             # The restore before the episode ends one query at a client agent, which cannot know that its caller has the new rows.
             self.close()
             self.block()
