@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use http_api::port::*;
 use parking_lot::Mutex;
-use rpc::report::AutopilotReport;
+use rpc::{
+    migration::{HttpCall, MigrationAnswer, MigrationRequest, Phase},
+    report::AutopilotReport,
+};
 use runtime::BoxFuture;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::{Notify, mpsc};
@@ -29,6 +32,10 @@ pub struct MockAgent {
     pub rules: Mutex<BTreeMap<String, String>>,
     /// Rate limit checks, audit records and measurements, in order; `None` turns recording and the audit log off.
     pub accounted: Mutex<Option<Vec<String>>>,
+    /// The answer to each forwarded request; `None` outside a migration.
+    pub consul: Mutex<Option<MigrationAnswer>>,
+    /// Those requests, with their datacenters and tokens.
+    pub forwarded: Mutex<Vec<(Option<Str>, SecretToken, HttpCall)>>,
 }
 
 impl MockAgent {
@@ -261,10 +268,14 @@ impl MigrationPort for MockAgent {
     fn migrate(
         &self,
         dc: Option<Str>,
-        _token: SecretToken,
-        _request: rpc::migration::MigrationRequest,
-    ) -> PortFuture<'_, rpc::migration::MigrationAnswer> {
-        other(dc.as_deref(), rpc::migration::MigrationAnswer::Phase(rpc::migration::Phase::None))
+        token: SecretToken,
+        request: MigrationRequest,
+    ) -> PortFuture<'_, MigrationAnswer> {
+        if let (MigrationRequest::Forward(call), Some(answer)) = (request, self.consul.lock().clone()) {
+            self.forwarded.lock().push((dc, token, *call));
+            return other(None, answer);
+        }
+        other(dc.as_deref(), MigrationAnswer::Phase(Phase::None))
     }
 }
 

@@ -24,6 +24,7 @@ use tokio::{
 use types::{
     RequestError, SecretToken,
     command::{Command, CommandResponse},
+    entry::ConfigEntry,
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
     record::{CheckServiceNode, KvEntry, Node, NodeService, RaftIndex},
 };
@@ -33,6 +34,7 @@ pub struct MockState {
     pub index: watch::Sender<u64>,
     pub instances: AtomicU64,
     pub value: Mutex<Option<bytes::Bytes>>,
+    pub entries: Mutex<Vec<Arc<ConfigEntry>>>,
     pub asked: Mutex<Vec<(Query, QueryOptions)>>,
     pub written: Mutex<Vec<(Option<String>, String, Command)>>,
     pub refuse: Mutex<Option<RequestError>>,
@@ -68,13 +70,16 @@ impl MockState {
             Query::Coordinates { .. } => QueryResult::Coordinates(vec![]),
             Query::GatewayServices { .. } => QueryResult::GatewayServices(vec![]),
             Query::Namespaces { .. } => QueryResult::Namespaces(vec![Arc::default()]),
+            Query::AllNamespaces { query, .. } if matches!(**query, Query::ConfigEntries { .. }) => {
+                QueryResult::ConfigEntries(self.entries.lock().clone())
+            }
             _ => QueryResult::Checks(vec![]),
         }
     }
 
     fn response(&self, query: &Query, options: &QueryOptions) -> Result<QueryResponse, RequestError> {
         self.asked.lock().push((query.clone(), options.clone()));
-        if options.datacenter.is_some() {
+        if options.datacenter.as_deref().is_some_and(|name| name != "dc1") {
             return Err(RequestError::NoPathToDatacenter);
         }
         if options.filter.as_deref() == Some("bad") {
@@ -159,6 +164,7 @@ impl Running {
             index: watch::channel(5).0,
             instances: AtomicU64::new(1),
             value: Mutex::new(Some(bytes::Bytes::from_static(b"hi"))),
+            entries: Mutex::default(),
             asked: Mutex::default(),
             written: Mutex::default(),
             refuse: Mutex::default(),
