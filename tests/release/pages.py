@@ -59,7 +59,7 @@ def write_block(name: str, body: str) -> None:
 def with_row(page: str, part: str, cells: Sequence[str]) -> str:
     """The page with another row for a part. The row's first cell stays, because it links to the method."""
     row = re.compile(rf"^(\| \[`{re.escape(part)}`\]\S*) \|.*", re.MULTILINE)
-    text, count = row.subn(lambda old: f"{old[1]} | {' | '.join((STAMP, *cells))} |", page)
+    text, count = row.subn(lambda old: f"{old[1]} | {' | '.join(cells)} |", page)
     if count != 1:
         raise Failure(f"the page has {count} rows for the part {part}")
     return text
@@ -67,4 +67,9 @@ def with_row(page: str, part: str, cells: Sequence[str]) -> str:
 
 def write_row(part: str, result: str, seconds: float) -> None:
     """Records that a test has passed."""
-    TESTING.write_text(with_row(TESTING.read_text(), part, [result, f"{max(seconds / 60, 1):.0f} min"]))
+    TESTING.write_text(with_row(TESTING.read_text(), part, [STAMP, result, f"{max(seconds / 60, 1):.0f} min"]))
+
+
+def write_failure(part: str, seed: int) -> None:
+    """Replaces an earlier success, so that `cargo xtask dist` refuses the page."""
+    TESTING.write_text(with_row(TESTING.read_text(), part, ["<!--version-->none", f"Failed with seed {seed}", ""]))

@@ -8,18 +8,21 @@ from pathlib import Path
 
 import benchmarks
 import checks
-from pages import Failure, write_block, write_row
+from pages import Failure, write_block, write_failure, write_row
 from session import Session
 
 PARTS = [*checks.ALL, *benchmarks.ALL]
 
 
 def run(part: str, session: Session) -> None:
-    """Runs a part. One that fails leaves its results as they were."""
+    """Runs a part. A test that fails says so in its row, and a benchmark leaves its tables as they were."""
     if part in checks.ALL:
         began = time.monotonic()
-        result = checks.ALL[part](session)
-        write_row(part, result, time.monotonic() - began)
+        try:
+            write_row(part, checks.ALL[part](session), time.monotonic() - began)
+        except Failure:
+            write_failure(part, session.seed)
+            raise
     else:
         for name, table in benchmarks.ALL[part](session).items():
             write_block(name, table)

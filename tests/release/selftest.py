@@ -18,7 +18,7 @@ class Pages(unittest.TestCase):
     def test_each_test_has_a_row_and_each_row_a_test(self) -> None:
         page = pages.TESTING.read_text()
         self.assertEqual(re.findall(r"^\| \[`(\S+)`\]", page, re.MULTILINE), list(checks.ALL))
-        changed = set(pages.with_row(page, "soak", ["Passed", "1 min"]).splitlines()) - set(page.splitlines())
+        changed = set(pages.with_row(page, "soak", [pages.STAMP, "Passed", "1 min"]).splitlines()) - set(page.splitlines())
         self.assertEqual(changed, {f"| [`soak`](#soak) | {pages.STAMP} | Passed | 1 min |"})
         self.assertRaises(pages.Failure, pages.with_row, page, "other", [])
 
