@@ -547,3 +547,9 @@ pub(crate) fn put(key: &str, flags: u64) -> Command {
     let op = KvOp::Set { key: key.into(), value: Bytes::new(), flags };
     Command::Kv { tenancy: types::Tenancy::default(), op }
 }
+
+/// An operation of a transaction on the key `k`.
+pub(crate) fn key_op(verb: types::txn::KvVerb) -> types::txn::TxnOp {
+    let (tenancy, key, session) = (types::Tenancy::default(), "k".into(), Str::default());
+    types::txn::TxnOp::Kv { tenancy, verb, key, value: Bytes::new(), flags: 0, index: 1, session }
+}

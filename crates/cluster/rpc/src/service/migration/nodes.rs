@@ -80,23 +80,4 @@ pub(super) fn are_consuls(store: &Store, command: &Command, forwards: bool) -> R
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use types::migration::MIRROR_KEY;
-
-    #[test]
-    fn only_the_mark_of_its_own_mirror_hides_an_agent() {
-        for (origin, marked, is_consuls) in
-            [(Origin::Consul, "web", true), (Origin::Consul, "db", false), (Origin::Praetor, "web", false)]
-        {
-            let meta = [(AGENT_KEY.into(), "".into()), (MIRROR_KEY.into(), origin.mark(marked).into())];
-            let register = Register {
-                id: "1".into(),
-                node: "web".into(),
-                node_meta: Some(meta.into()),
-                ..Register::default()
-            };
-            assert_eq!(are_consuls(&Store::new(), &Command::Register(register.into()), true), Ok(is_consuls));
-        }
-    }
-}
+mod tests;

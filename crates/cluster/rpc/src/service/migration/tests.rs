@@ -3,11 +3,18 @@ use crate::{
     Consensus as _, Reader as _,
     migration::SEND_TIMEOUT,
     ports::ConsulServers,
-    service::world::{World, put},
+    service::world::{World, key_op, put},
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
-use types::{Tenancy, command::CommandResponse, query::QueryOptions};
+use types::{
+    Tenancy,
+    acl::TokenWrite,
+    changes::ChangesQuery,
+    command::CommandResponse,
+    query::{QueryOptions, TxnRead},
+    txn::{KvVerb, RowVerb},
+};
 
 const LATENCY: Duration = Duration::from_millis(100);
 const SLOW: &str = "/v1/kv/slow";
@@ -207,4 +214,117 @@ async fn finish_does_not_begin_during_a_restore() {
     assert_eq!(begun, Err(RequestError::Refused(RESTORING.into())));
     world.dc1(0).consensus.propose(Command::RestoreAbort).await.unwrap();
     begin(&world).await;
+}
+
+fn node_op(verb: RowVerb) -> TxnOp {
+    TxnOp::Node { verb, node: Box::default() }
+}
+
+#[test]
+fn forwarding_leaves_logins_and_transactions_that_only_read_keys_to_consul_too() {
+    let acl = |change| Command::Acl(Box::new(change));
+    let token = |purpose| acl(AclCommand::TokenSet(TokenWrite { purpose, ..TokenWrite::default() }.into()));
+    let txn = |op| Command::Txn { datacenter: "dc1".into(), ops: vec![op] };
+    for (command, expected) in [
+        (Command::Noop, [false; 2]),
+        (put("k", 1), [true; 2]),
+        (Command::Batch(vec![Command::Noop, put("k", 1)]), [true; 2]),
+        (txn(key_op(KvVerb::Set)), [true; 2]),
+        (txn(key_op(KvVerb::Get)), [false, true]),
+        (txn(node_op(RowVerb::Set)), [false; 2]),
+        (
+            acl(AclCommand::Bootstrap { accessor: "a".into(), secret: SecretToken::new("s"), reset: None }),
+            [false; 2],
+        ),
+        (acl(AclCommand::Logout { accessor: "a".into() }), [false, true]),
+        (token(TokenPurpose::Login), [false, true]),
+        (token(TokenPurpose::Create), [true; 2]),
+        (acl(AclCommand::TokenDelete { accessor: "a".into() }), [true; 2]),
+    ] {
+        assert_eq!(
+            [false, true].map(|forwards| is_owned_by_consul(&command, forwards)),
+            expected,
+            "{command:?}"
+        );
+    }
+}
+
+#[test]
+fn keys_are_read_in_consul_in_every_form_of_query() {
+    let key = Query::KvGet { tenancy: Tenancy::default(), key: "k".into() };
+    for (query, op, expected) in
+        [(key, key_op(KvVerb::Get), true), (Query::Usage, node_op(RowVerb::Get), false)]
+    {
+        for form in [
+            Query::Txn(TxnRead(vec![op])),
+            Query::Changes(
+                ChangesQuery { listing: query.clone(), since: 1, epoch: None, relist: false }.into(),
+            ),
+            Query::Merged(query.clone().into()),
+            Query::AllNamespaces { partition: "".into(), query: query.clone().into() },
+            query,
+        ] {
+            assert_eq!(is_read_in_consul(&form), expected, "{form:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn servers_are_exempt_and_nobody_else_restores_once_finish_has_begun() {
+    let (world, _) = start(200).await;
+    let secret = AclCommand::ServerSecret(SecretToken::new("server"));
+    world.dc1(0).consensus.propose(Command::Acl(secret.into())).await.unwrap();
+    let service = &world.dc1(0).service;
+    let check = |token, command| {
+        service.check_owner(service.server.as_ref().unwrap(), &SecretToken::new(token), &command)
+    };
+    let restore = || Command::RestoreCommit { id: "r".into(), chunks: 1 };
+    let refused = |why: &'static str| Err(RequestError::Refused(why.into()));
+
+    assert_eq!(
+        [check("server", put("k", 1)), check("other", Command::Noop), check("other", restore())],
+        [const { Ok(()) }; 3]
+    );
+    let sessions = Query::Sessions { tenancy: Tenancy::default() };
+    assert_eq!(
+        service.check_reader(&world.dc1(0).hub.load(), &SecretToken::new("server"), &sessions),
+        Ok(())
+    );
+    let node = types::command::Register { node: "new".into(), ..Default::default() };
+    assert_eq!(check("other", Command::Register(node.into())), Err(service.forwarded()));
+
+    begin(&world).await;
+    assert_eq!([check("server", restore()), check("other", restore())], [Ok(()), refused(RESTORE_REFUSAL)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_consuls_addresses_writes_are_refused_and_reads_answered() {
+    let world = World::start().await;
+    for server in world.servers.values().flatten() {
+        server.service.set_migration(Migration { bridge: SecretToken::new("bridge"), consul: None });
+    }
+    let client = world.client([2, 1, 0]);
+    let written = client.submit(None, &SecretToken::new("other"), put("k", 1)).await;
+    assert_eq!(written.err(), Some(RequestError::Refused(REFUSAL.into())));
+    let query = Query::KvGet { tenancy: Tenancy::default(), key: "k".into() };
+    client.query(query, QueryOptions::default()).await.unwrap();
+    assert_eq!(ask(&client, MigrationRequest::Phase).await, Ok(MigrationAnswer::Phase(Phase::Refusing)));
+    assert_eq!(ask(&client, call(Effect::Write)).await, Ok(MigrationAnswer::NotForwarded));
+
+    let service = &world.dc1(0).service;
+    service.set_migration(Migration { bridge: SecretToken::default(), consul: None });
+    assert_eq!(ask(service, MigrationRequest::Phase).await, Ok(MigrationAnswer::Phase(Phase::None)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_is_woken_by_finish_and_says_why_it_takes_longer() {
+    let (world, _) = start(200).await;
+    let leader = &world.dc1(0).service;
+    let began = leader.finish_began();
+    leader.set_finish_delay(Some("no snapshot".into()));
+    assert_eq!(ask(leader, MigrationRequest::Phase).await, Ok(MigrationAnswer::Phase(Phase::Forwarding)));
+    assert!(!began.has_changed().unwrap());
+    let answer = ask(leader, MigrationRequest::Finish { allow_loss: false }).await;
+    assert_eq!(answer, Ok(MigrationAnswer::Retrying("no snapshot".into())));
+    assert!(began.has_changed().unwrap());
 }
