@@ -9,7 +9,7 @@ use std::sync::Arc;
 use types::{
     PeerName, SecretToken, Tenancy,
     acl::{AclCommand, AclGrants, AclPolicy, AclRole, AclToken, TokenPurpose, TokenWrite},
-    changes::{ChangesQuery, RowId, Rows},
+    changes::{Changes, ChangesQuery, Gap, RowId, Rows},
     command::{Command, Deregister, KvOp},
     query::{Query, QueryResult, ServiceLookup},
 };
@@ -168,4 +168,80 @@ fn a_change_query_needs_what_its_listing_needs() {
     assert!(is_answered(&listings()[0], &lister("key a/* list")));
     assert!(!is_answered(&listings()[0], &lister("key a/* read")));
     assert!(!is_answered(&Query::CaConfig, &Caller::trusted("server")));
+}
+
+/// The changes, and whether ACLs have filtered them.
+fn answer(state: (&Store, u64), query: &ChangesQuery, caller: &Caller) -> (Changes, bool) {
+    let (result, index, filtered) = changes::run(state, query, &[], caller, &|_| Ok(())).unwrap();
+    (query.interpret(result, index), filtered)
+}
+
+fn store_for(rules: &str) -> Store {
+    store([policy("direct", rules, true), role(None, true), token(Some("direct"), TokenPurpose::Create)])
+}
+
+fn set(key: &str, flags: u64) -> Command {
+    Command::Kv { tenancy: Tenancy::default(), op: KvOp::Set { key: key.into(), value: "v".into(), flags } }
+}
+
+#[test]
+fn a_delta_continues_only_a_listing_of_the_same_log_and_token() {
+    let store = store_for("key * read");
+    let (me, other) = (stored_caller(&store), Caller::trusted("server"));
+    let first = ChangesQuery { relist: false, ..ChangesQuery::new(listings().remove(0)) };
+    let (Changes { epoch, rows, .. }, _) = answer((&store, 0), &first, &me);
+    assert!(matches!(rows, Rows::Full { gap: None, .. }), "{rows:?}");
+
+    let next = ChangesQuery { since: store.row_index(), epoch: Some(epoch), ..first };
+    assert!(matches!(answer((&store, 0), &next, &me).0.rows, Rows::Delta { .. }));
+    for (log_id, caller) in (0..u64::BITS).map(|bit| (1 << bit, &me)).chain([(0, &other)]) {
+        assert_eq!(answer((&store, log_id), &next, caller).0.rows, Rows::ListAgain(Gap::Epoch), "{log_id}");
+    }
+}
+
+#[test]
+fn a_delta_says_whether_it_hides_a_change() {
+    let delete = || Command::Kv { tenancy: Tenancy::default(), op: KvOp::Delete { key: "a/old".into() } };
+    let web = |node| register(json!({ "Node": node, "Service": { "Service": "web" } }));
+    for (listing, writes, expected) in [
+        (0, vec![set("a/open", 0)], false),
+        (0, vec![set("a/new", 0)], true),
+        (0, vec![delete()], true),
+        (0, vec![set("a/new", 0), delete()], true),
+        (3, vec![web("n1")], false),
+        (3, vec![web("n2")], true),
+    ] {
+        let mut store = store_for("key a/open read, node n1 read, service * read");
+        store.simulate(&set("a/old", 0));
+        let query =
+            ChangesQuery { since: store.row_index(), ..ChangesQuery::new(listings().remove(listing)) };
+        for write in &writes {
+            store.simulate(write);
+        }
+        let (changes, filtered) = answer((&store, 0), &query, &stored_caller(&store));
+        assert!(matches!(changes.rows, Rows::Delta { .. }), "{changes:?}");
+        assert_eq!(filtered, expected, "{writes:?}");
+    }
+}
+
+#[test]
+fn a_delta_of_key_names_lacks_an_overwritten_key() {
+    let mut store = store([set("a/1", 0)]);
+    let query = ChangesQuery { since: store.row_index(), ..ChangesQuery::new(listings().remove(2)) };
+    store.simulate(&set("a/1", 1));
+    let nothing = Rows::Delta { changed: QueryResult::KvKeys(Vec::new()), deleted: Vec::new() };
+    assert_eq!(answer((&store, 0), &query, &Caller::trusted("server")).0.rows, nothing);
+}
+
+#[test]
+fn service_names_are_not_followed_where_lookups_fail_over() {
+    let query = ChangesQuery::new(Query::ServiceNames { tenancy: Tenancy::default() });
+    for fails_over in [false, true] {
+        let members = json!([{ "Partition": "default" }, { "Partition": "team" }]);
+        let store = store([set_entry(
+            json!({ "Kind": "sameness-group", "Name": "all", "DefaultForFailover": fails_over, "Members": members }),
+        )]);
+        let result = changes::run((&store, 0), &query, &[], &Caller::trusted("server"), &|_| Ok(()));
+        assert_eq!(result.is_err(), fails_over);
+    }
 }

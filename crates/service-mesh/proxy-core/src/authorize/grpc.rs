@@ -174,3 +174,6 @@ fn changed_target(head: &Head, changes: &OkResponse) -> Option<Target> {
     }
     target.parse().ok()
 }
+
+#[cfg(test)]
+mod tests;

@@ -300,3 +300,13 @@ fn an_appended_value_gets_the_separator_of_its_header() {
         assert_eq!(headers, fields(&[(name, expected)]));
     }
 }
+
+#[test]
+fn an_authorizer_keeps_verified_claims_and_removes_any_header_but_the_framing() {
+    let mut request = head("GET /", &["x-user", "x-user-group", "x-drop"].map(|name| (name, "a")));
+    let allowed = Allowed { removed: vec![header::HOST, "x-drop".parse().unwrap()], ..Allowed::default() };
+    let earlier = [plan(json!({ "Jwt": { "claim_headers": ["x-user"] } }))];
+    allowed.apply(&plan(owning("x-user")["Authorize"].take()), &earlier, &mut request);
+    let kept = ["host", "x-user", "x-user-group", "x-drop"].map(|name| request.headers.contains_key(name));
+    assert_eq!(kept, [true, true, false, false]);
+}
