@@ -331,3 +331,20 @@ fn a_gateways_unknown_callers_are_the_last_principal() {
     let is_gateway = |principal: &Json| principal.to_string().contains("/gateway/mesh/");
     assert_eq!(Vec::from_iter(principals.iter().map(is_gateway)), [false, true]);
 }
+
+#[test]
+fn nested_operators_of_one_kind_are_merged() {
+    let operands = |names: &[&str]| Vec::from_iter(names.iter().map(|name| Condition::matcher(json!(name))));
+    for join in [Condition::all, Condition::any] {
+        let nested = join(vec![join(operands(&["a", "b"])), join(operands(&["c", "d"]))]);
+        let flat = join(operands(&["a", "b", "c", "d"]));
+        assert_eq!(nested.alternatives(&PRINCIPALS), flat.alternatives(&PRINCIPALS));
+    }
+}
+
+#[test]
+fn a_deny_that_overlaps_no_allow_is_left_out() {
+    let rule =
+        |scope: &str, result| Rule { matches: Condition::matcher(json!(scope)), result, scope: scope.into() };
+    assert_eq!(first_match(vec![rule("a", false), rule("b", true)]).alternatives(&PRINCIPALS), [json!("b")]);
+}
