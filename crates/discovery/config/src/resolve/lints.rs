@@ -111,6 +111,11 @@ pub(super) fn in_agent(r: &Reader<'_>, c: &RuntimeConfig) {
             r.warn(r.located(key, &format!("{key}: an entry {problem}; {remedy}")));
         }
     }
+    for key in ["connect.ca_provider", "connect.ca_config"] {
+        if !c.connect.enabled && r.is_set(key) {
+            r.warn(r.located(key, &format!("{key} has no effect without connect.enabled = true")));
+        }
+    }
     for (name, part) in
         [("internal_rpc", &c.tls.internal_rpc), ("https", &c.tls.https), ("grpc", &c.tls.grpc)]
     {

@@ -1,7 +1,7 @@
 //! Mistakes that Consul rejects. They are only warnings here, because earlier Praetor releases accepted them.
 
 use super::Reader;
-use crate::{merge::Value, origin::located, quote, settings::RuntimeConfig};
+use crate::{merge::Value, quote, settings::RuntimeConfig};
 
 pub(super) fn warn(r: &Reader<'_>, c: &RuntimeConfig) {
     for service in c.services.iter().filter(|s| s.native && s.port == 0 && s.socket_path.is_empty()) {
@@ -19,10 +19,6 @@ pub(super) fn warn(r: &Reader<'_>, c: &RuntimeConfig) {
     }
     if !c.server && c.connect.ca_provider == "vault" && c.connect.ca_config.is_empty() {
         r.warn("connect.ca_provider is ignored on a client; a server would also need connect.ca_config");
-    }
-    if !c.connect.enabled && r.is_set("connect.ca_provider") {
-        let problem = "connect.ca_provider has no effect without connect.enabled = true";
-        r.warn(located(problem, r.settings().origin("connect.ca_provider")));
     }
     if r.get("services").is_some_and(has_empty_socket_mode) {
         r.warn("an empty local_bind_socket_mode is ignored");
