@@ -17,7 +17,7 @@ use types::{
     text::is_uuid,
 };
 
-/// Maximum length of a policy or auth method name.
+/// Maximum length of a policy name.
 const NAME_MAX: usize = 128;
 const ROLE_NAME_MAX: usize = 256;
 
