@@ -70,6 +70,6 @@ def write_row(part: str, result: str, seconds: float) -> None:
     TESTING.write_text(with_row(TESTING.read_text(), part, [STAMP, result, f"{max(seconds / 60, 1):.0f} min"]))
 
 
-def write_failure(part: str, seed: int) -> None:
-    """Replaces an earlier success, so that `cargo xtask dist` refuses the page."""
-    TESTING.write_text(with_row(TESTING.read_text(), part, ["<!--version-->none", f"Failed with seed {seed}", ""]))
+def write_attempt(part: str, seed: int) -> None:
+    """Replaces an earlier success, so that `cargo xtask dist` refuses the page until the test has passed again."""
+    TESTING.write_text(with_row(TESTING.read_text(), part, ["<!--version-->none", f"Not passed, with seed {seed}", ""]))

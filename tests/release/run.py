@@ -8,21 +8,18 @@ from pathlib import Path
 
 import benchmarks
 import checks
-from pages import Failure, write_block, write_failure, write_row
+from pages import Failure, write_attempt, write_block, write_row
 from session import Session
 
 PARTS = [*checks.ALL, *benchmarks.ALL]
 
 
 def run(part: str, session: Session) -> None:
-    """Runs a part. A test that fails says so in its row, and a benchmark leaves its tables as they were."""
+    """Runs a part. A test loses its earlier result however it ends, and a benchmark that fails leaves its tables as they were."""
     if part in checks.ALL:
         began = time.monotonic()
-        try:
-            write_row(part, checks.ALL[part](session), time.monotonic() - began)
-        except Failure:
-            write_failure(part, session.seed)
-            raise
+        write_attempt(part, session.seed)
+        write_row(part, checks.ALL[part](session), time.monotonic() - began)
     else:
         for name, table in benchmarks.ALL[part](session).items():
             write_block(name, table)

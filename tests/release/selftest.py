@@ -1,17 +1,41 @@
 """Checks that results reach the pages unchanged, and that no part lacks its place there."""
 
 import re
+import tempfile
+import tomllib
 import unittest
+from pathlib import Path
+from unittest import mock
 
 import checks
 import figures
 import pages
+import run
+from session import Session
 
 
 def output(ours: str, consul: str, ratio: str, baseline: str = "–") -> str:
     """What `bench` prints, with the same cells for every figure."""
     rows = (f"| {one.scenario} | what | {one.figure} | {ours} | {consul} | {ratio} | – | – | 1 | {baseline} | first |\n" for one in figures.AGENT + figures.CLIENT)
     return "Compiling\n|---|---|\n" + "".join(rows)
+
+
+def alternatives(glob: str) -> list[str]:
+    """The patterns that the braces of a glob stand for."""
+    if not (braces := re.search(r"\{(.*?)\}", glob)):
+        return [glob]
+    return [one for choice in braces[1].split(",") for one in alternatives(glob[: braces.start()] + choice + glob[braces.end() :])]
+
+
+class Mutants(unittest.TestCase):
+    def test_each_glob_matches_and_no_submodule_is_left_out(self) -> None:
+        globs = tomllib.loads((pages.ROOT / ".cargo/mutants.toml").read_text())["examine_globs"]
+        self.assertEqual([glob for glob in globs if re.search(r"[{,][,}]", glob)], [], "cargo mutants ignores an empty alternative")
+        matches = {one: set(pages.ROOT.glob(one)) for glob in globs for one in alternatives(glob)}
+        self.assertEqual([one for one, files in matches.items() if not files], [])
+        examined = {file for files in matches.values() for file in files if file.suffix == ".rs"}
+        inner = {module for file in examined for module in file.with_suffix("").rglob("*.rs")}
+        self.assertEqual([module for module in inner - examined if "tests" not in (module.stem, module.parent.name)], [])
 
 
 class Pages(unittest.TestCase):
@@ -21,6 +45,13 @@ class Pages(unittest.TestCase):
         changed = set(pages.with_row(page, "soak", [pages.STAMP, "Passed", "1 min"]).splitlines()) - set(page.splitlines())
         self.assertEqual(changed, {f"| [`soak`](#soak) | {pages.STAMP} | Passed | 1 min |"})
         self.assertRaises(pages.Failure, pages.with_row, page, "other", [])
+
+    def test_a_test_that_ends_in_any_error_loses_its_earlier_result(self) -> None:
+        with tempfile.TemporaryDirectory() as name, mock.patch.object(pages, "TESTING", page := Path(name, "testing.md")):
+            page.write_text(f"| [`soak`](#soak) | {pages.STAMP} | Passed | 1 min |\n")
+            with mock.patch.dict(checks.ALL, soak=mock.Mock(side_effect=KeyError)):
+                self.assertRaises(KeyError, run.run, "soak", Session(page, page, 7, page))
+            self.assertEqual(pages.rows_of(page.read_text()), [["[`soak`](#soak)", "<!--version-->none", "Not passed, with seed 7", ""]])
 
     def test_each_block_names_its_version_and_is_replaced_alone(self) -> None:
         for text in (page.read_text() for page in pages.PAGES):
