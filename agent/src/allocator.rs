@@ -1,11 +1,14 @@
 //! The program's allocator: mimalloc, tuned for an agent.
 
-use libmimalloc_sys::{mi_malloc, mi_option_purge_delay, mi_option_set_default, mi_zalloc};
+use libmimalloc_sys::{mi_collect, mi_malloc, mi_option_purge_delay, mi_option_set_default, mi_zalloc};
 use mimalloc::MiMalloc;
 use std::{
     alloc::{GlobalAlloc, Layout},
+    cell::Cell,
     ffi::c_long,
+    time::Duration,
 };
+use tokio::time::Instant;
 
 /// mimalloc, through its plain functions where their alignment suffices.
 ///
@@ -55,6 +58,25 @@ const PURGE_DELAY_MS: c_long = 100;
 pub fn purge_sooner() {
     // SAFETY: it writes one integer of mimalloc's table of options, and checks the index itself.
     unsafe { mi_option_set_default(mi_option_purge_delay, PURGE_DELAY_MS) }
+}
+
+/// How often a worker returns its free memory, at most.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the free memory of a thread that is about to sleep.
+///
+/// mimalloc itself does so only after thousands of further allocations, so a quiet agent would keep what a flood has made it use.
+#[expect(unsafe_code, reason = "the function has no safe wrapper")]
+pub(crate) fn collect_before_sleep() {
+    thread_local! {
+        static COLLECTED_AT: Cell<Instant> = Cell::new(Instant::now());
+    }
+    let now = Instant::now();
+    if now - COLLECTED_AT.get() >= COLLECT_INTERVAL {
+        COLLECTED_AT.set(now);
+        // SAFETY: it releases only pages without a live block.
+        unsafe { mi_collect(false) }
+    }
 }
 
 #[cfg(test)]
