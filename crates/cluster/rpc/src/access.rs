@@ -221,7 +221,9 @@ impl Access {
         };
         let caller = Caller::of(&row, self.rules_of(store, &row, [policies, roles, namespaces]));
         let expires = row.is_expired(u64::MAX);
-        shard.lock().put(Str::new(key), CachedToken { token: row, expires, changed, caller: caller.clone() });
+        let mut shard = shard.lock();
+        drop_deleted(&mut shard, store);
+        shard.put(Str::new(key), CachedToken { token: row, expires, changed, caller: caller.clone() });
         Ok(caller)
     }
 
@@ -275,6 +277,19 @@ impl Access {
     }
 }
 
+/// Examines the two oldest entries, so that deleted tokens leave faster than new ones arrive.
+///
+/// A stored token stays even if its entry is outdated, because the entry keeps its compiled rules alive.
+fn drop_deleted(shard: &mut LruCache<Str, CachedToken>, store: &Store) {
+    for _ in 0..2 {
+        if let Some((secret, oldest)) = shard.pop_lru()
+            && store.acl_token(&oldest.token.accessor).is_some()
+        {
+            shard.put(secret, oldest);
+        }
+    }
+}
+
 fn not_bootstrapped() -> RequestError {
     RequestError::PermissionDenied(Str::new_static(NOT_BOOTSTRAPPED))
 }
@@ -301,10 +316,30 @@ mod tests {
             ..AclToken::default()
         };
         let set = AclCommand::TokenSet(Box::new(TokenWrite { token, ..TokenWrite::default() }));
-        let ctx = ApplyCtx { index: n, proposed_at_ms: 0 };
+        let ctx = ApplyCtx { index: store.index() + 1, proposed_at_ms: 0 };
         assert_eq!(
             store.apply(&ctx, &Command::Acl(Box::new(set)), &mut ChangeSet::new()),
             CommandResponse::Ok
+        );
+    }
+
+    #[test]
+    fn deleted_tokens_do_not_accumulate_behind_idle_ones() {
+        const IDLE: u64 = 100;
+        let config = AccessConfig { enabled: true, ..AccessConfig::default() };
+        let (access, mut store) = (Access::new(config, "dc1", "", RngSeed::fixed(1), None), Store::new());
+        for n in 1..=5_000 {
+            add_token(&mut store, n, n);
+            let accessor = access.caller(&store, &secret(n), 0).unwrap().accessor;
+            if n > IDLE {
+                let delete = Command::Acl(Box::new(AclCommand::TokenDelete { accessor }));
+                store.simulate(&delete);
+            }
+        }
+        let cached: usize = access.cached.iter().map(|shard| shard.lock().len()).sum();
+        assert!(cached as u64 <= 3 * IDLE, "{cached}");
+        assert!(
+            (1..=IDLE).map(secret).all(|idle| access.shard(idle.expose()).lock().contains(idle.expose()))
         );
     }
 

@@ -19,6 +19,10 @@ use types::query::{Consistency, Query, QueryMeta, QueryOptions};
 
 /// How long an answer serves those who waited for the same index.
 const SHARED_FOR: Duration = Duration::from_secs(1);
+/// When an answer gives way although there is room. Most are outdated by then, and nobody asks their question again.
+const KEPT_FOR: Duration = Duration::from_mins(10);
+/// How many such answers each new one removes. More than one, so that the cache shrinks.
+const EXPIRED_AT_ONCE: usize = 8;
 /// Hashes of bodies that are kept although the bodies may have gone.
 const BODIES_MIN: usize = 64;
 /// What an entry costs beside its bodies.
@@ -221,6 +225,12 @@ impl Answers {
         if fits {
             inner.map.push(hash, answer.clone());
             while inner.cost() > inner.bytes_max && inner.map.pop_lru().is_some() {}
+            for _ in 0..EXPIRED_AT_ONCE {
+                if inner.map.peek_lru().is_none_or(|(_, oldest)| answer.made - oldest.made < KEPT_FOR) {
+                    break;
+                }
+                inner.map.pop_lru();
+            }
         }
         answer
     }
@@ -303,6 +313,22 @@ mod tests {
             a.put(&key, Some(state(1)), QueryMeta::default(), Bytes::from_static(b"[]"));
         }
         assert_eq!(a.inner.lock().map.len(), 9);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn questions_that_are_not_asked_again_do_not_accumulate() {
+        let (a, q) = (Answers::new(1 << 20), nodes());
+        let put = |n: u32| {
+            let o = QueryOptions { near: n.to_string().into(), ..Default::default() };
+            let key = AnswerKey { query: &q, options: &o, shape: Shape::Plain, rights: 0 };
+            a.put(&key, Some(state(1)), QueryMeta::default(), Bytes::from_static(b"[]"));
+            a.inner.lock().map.len()
+        };
+        assert_eq!((0..100).map(put).max(), Some(100));
+        tokio::time::advance(KEPT_FOR / 2).await;
+        assert_eq!(put(100), 101);
+        tokio::time::advance(KEPT_FOR / 2).await;
+        assert_eq!(Vec::from_iter((101..121).map(put))[19], 21);
     }
 
     #[test]
