@@ -1,7 +1,7 @@
 //! Tests that replaying change queries yields the same rows as a full listing with the same token.
 
 use crate::support::*;
-use acl::{Caller, Defaults, Level, Resource, changes, reads, resolve};
+use acl::{Caller, Defaults, Level, Resource, changes, exports, reads, resolve};
 use catalog::Store;
 use proptest::{collection::vec, prelude::*, sample::select};
 use serde_json::json;
@@ -243,5 +243,28 @@ fn service_names_are_not_followed_where_lookups_fail_over() {
         )]);
         let result = changes::run((&store, 0), &query, &[], &Caller::trusted("server"), &|_| Ok(()));
         assert_eq!(result.is_err(), fails_over);
+    }
+}
+
+#[test]
+fn a_folder_is_deleted_with_its_last_key() {
+    let delete =
+        |key: &str| Command::Kv { tenancy: Tenancy::default(), op: KvOp::Delete { key: key.into() } };
+    let mut store = store(["a/b/1", "a/b/2", "a/c", "a/cd"].map(|key| set(key, 0)));
+    for (key, gone) in [("a/b/1", None), ("a/b/2", Some("a/b/")), ("a/c", Some("a/c"))] {
+        let query = ChangesQuery { since: store.row_index(), ..ChangesQuery::new(listings().remove(1)) };
+        store.simulate(&delete(key));
+        let deleted = Vec::from_iter(gone.map(|name| RowId::Key(name.into())));
+        let expected = Rows::Delta { changed: QueryResult::KvKeys(Vec::new()), deleted };
+        assert_eq!(answer((&store, 0), &query, &Caller::trusted("server")).0.rows, expected, "{key}");
+    }
+}
+
+#[test]
+fn a_change_query_of_another_partition_watches_the_exports() {
+    let importer = caller_in("team/", "service * read, node * read");
+    for (tenancy, is_watched) in [("", true), ("team/", false)] {
+        let query = Query::Changes(ChangesQuery::new(Query::ServiceNames { tenancy: at(tenancy) }).into());
+        assert_eq!(!exports::topics(&importer, &query).is_empty(), is_watched, "{tenancy}");
     }
 }

@@ -6,6 +6,7 @@ mod catalog_writes;
 mod changes;
 mod decisions;
 mod explanations;
+mod kv_prefixes;
 mod permissions;
 mod reads;
 mod resolution;

@@ -12,6 +12,7 @@ use types::{
     command::{Command, KvOp},
     coordinate::CoordinateRow,
     entry::{EntryBody, EntryKind},
+    kv_history::HistoryRows,
     peering::{PeeringQuery, PeeringRows},
     prepared::{Execute, ExecuteTarget, NAME_PREFIX_MATCH, PreparedQuery},
     query::{GroupLookup, IntentionsAbout, Query, QueryResult, ServiceLookup, TxnRead},
@@ -85,6 +86,9 @@ fn names(result: &QueryResult) -> Vec<String> {
         }
         QueryResult::Acl(AclAnswer::Policies(rows)) => each(rows, |policy| &policy.id),
         QueryResult::Acl(AclAnswer::Roles(rows)) => each(rows, |role| &role.id),
+        QueryResult::KvHistory(HistoryRows::Prefixes(rows)) => each(rows, |row| &row.prefix),
+        QueryResult::KvHistory(HistoryRows::Versions(rows)) => each(rows, |row| &row.key),
+        QueryResult::KvReplicas(rows) => each(rows, |row| &row.prefix),
         other => panic!("no names in {other:?}"),
     }
 }
@@ -762,4 +766,16 @@ fn an_exported_service_can_be_the_target_of_an_entry() {
         );
         assert_eq!(acl::needs::check(&store, &importer, &write).is_ok(), allowed, "{target}");
     }
+}
+
+#[test]
+fn service_names_need_their_services() {
+    let cases = [("service * read", "db web web-proxy"), ("service db read", "db …")];
+    assert_seen(&catalog(), &Query::ServiceNames { tenancy: at("") }, &cases);
+}
+
+#[test]
+fn an_external_checker_writes_all_nodes_and_reads_all_services() {
+    let is_allowed = |caller: &Caller| acl::needs::Need::Checker("default".into()).check(caller).is_ok();
+    assert_needs("node * write, /* service * read", &"a checker", is_allowed);
 }

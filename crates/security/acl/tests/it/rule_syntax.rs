@@ -138,3 +138,25 @@ fn a_rule_that_matches_less_than_it_seems_is_accepted_with_a_warning() {
         assert_eq!(found.rules.is_empty(), warning.contains("is ignored"), "{head}");
     }
 }
+
+#[test]
+fn the_first_warnings_about_unknown_words_have_a_hint() {
+    for (text, ending) in [
+        ("path 'a' { policy = 'read' }", "; did you mean 'key_prefix'?"),
+        ("policy = 'read'", "; it belongs in a block, as in service 'web' { policy = 'read' }"),
+        ("rules = 'a'", "; give only the rules, not a whole policy"),
+        ("service 'a' { policy = 'read' intention = 'read' }", "; did you mean 'intentions'?"),
+        ("node 'a' { policy = 'read' intention = 'read' }", "; only service rules have intentions"),
+    ] {
+        let warning = parse("", text).unwrap().warnings.concat().replace('"', "'");
+        assert!(warning.ends_with(ending), "{text}: {warning}");
+    }
+    let many =
+        Vec::from_iter((0..30).map(|n| format!("service 's{n}' {{ policy = 'read' intention = 'read' }}\n")))
+            .concat();
+    let warnings = parse("", &many).unwrap().warnings;
+    assert_eq!(
+        (warnings.len(), warnings.iter().filter(|one| one.contains("did you mean")).count()),
+        (30, 20)
+    );
+}

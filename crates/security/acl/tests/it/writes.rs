@@ -274,3 +274,13 @@ fn a_node_is_preserved_only_if_the_request_repeats_it_without_permission() {
         assert!(!is_preserved("", request), "{field}");
     }
 }
+
+#[test]
+fn an_atomic_write_of_entries_needs_each_of_them_and_at_least_one() {
+    let set = |name| EntryChange::Set {
+        entry: entry(json!({ "Kind": "service-defaults", "Name": name })),
+        cas: None,
+    };
+    assert_all_need([(Command::EntryChanges(vec![set("a"), set("b")]), "service a write, service b write")]);
+    assert!(needs::check(&state(), &caller("service * write"), &Command::EntryChanges(Vec::new())).is_err());
+}
