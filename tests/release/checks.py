@@ -1,7 +1,7 @@
 """The long tests. Each fails, or returns what its row of `testing.md` says."""
 
 import functools
-import json
+import os
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -118,9 +118,11 @@ def fuzz(session: Session) -> str:
 
 def mutants(packages: list[str], session: Session) -> str:
     """`cargo mutants` fails if one survives that its configuration does not excuse."""
-    session.soak("mutants", PRAETOR_MUTANTS=" ".join(f"--package {package}" for package in packages))
-    counts = json.loads((session.target / "mutants.out/outcomes.json").read_text())
-    return f"{counts['caught']} caught, {counts['timeout']} hang, {counts['unviable']} do not compile"
+    chosen = [f"--package={package}" for package in packages]
+    resumes = ["--iterate"] if os.environ.get("PRAETOR_MUTANTS_RESUME") else []
+    session.soak("mutants", PRAETOR_MUTANTS=" ".join(chosen + resumes))
+    listed = session.run("cargo", "mutants", "--list", *chosen, PATH=f"{os.environ['PATH']}:{session.target}/linters/bin")
+    return f"None of {len(listed.splitlines()):,} mutants survives{', in a resumed run' if resumes else ''}"
 
 
 def platforms(session: Session) -> str:
