@@ -34,9 +34,6 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(15);
 const OPEN_FILES_WANTED: u64 = 1 << 18;
 /// A server has one thread for Raft and gossip for this many cores.
 const CORES_PER_CONTROL_WORKER: usize = 4;
-/// Each thread that has stood in for a busy worker holds megabytes of the allocator's pages until it ends. Spare threads are used in
-/// turn, so with tokio's 10 s a little work keeps all of them alive.
-const SPARE_THREAD_IDLE: Duration = Duration::from_millis(200);
 /// What the service manager shows of an agent as it should be.
 const RUNNING: &str = "running";
 
@@ -85,7 +82,7 @@ pub fn agent_command(args: Vec<String>) -> i32 {
     let resources = Resources::of_process();
     let control_workers = if config.server { resources.cores.div_ceil(CORES_PER_CONTROL_WORKER) } else { 1 };
     let runtimes = tokio::runtime::Builder::new_multi_thread()
-        .thread_keep_alive(SPARE_THREAD_IDLE)
+        .thread_keep_alive(runtime::SPARE_THREAD_IDLE)
         .on_thread_park(crate::allocator::collect_before_sleep)
         .enable_all()
         .build();

@@ -7,12 +7,19 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     task::{Context, Poll},
+    time::Duration,
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
     runtime::{Builder, Runtime},
 };
+
+/// When an idle thread of a blocking pool ends.
+///
+/// Each thread that has stood in for a busy worker holds megabytes of the allocator's pages until it ends. Spare threads are used in
+/// turn, so with tokio's 10 s a little work keeps all of them alive.
+pub const SPARE_THREAD_IDLE: Duration = Duration::from_millis(200);
 
 thread_local! {
     static IS_CONTROL: Cell<bool> = const { Cell::new(false) };
@@ -25,7 +32,7 @@ thread_local! {
 pub fn control_runtime(workers: usize) -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(workers).thread_name("control").on_thread_start(|| IS_CONTROL.set(true));
-    builder.enable_all().build()
+    builder.thread_keep_alive(SPARE_THREAD_IDLE).enable_all().build()
 }
 
 /// An accepted connection whose events follow its task to the control runtime.

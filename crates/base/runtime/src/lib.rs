@@ -20,7 +20,7 @@ mod tasks;
 pub mod wildcard;
 
 pub use clock::{SystemClock, TestClock, WallClock};
-pub use control::control_runtime;
+pub use control::{SPARE_THREAD_IDLE, control_runtime};
 pub use keepalive::detect_dead_peer;
 pub use log_throttle::LogThrottle;
 pub use net::{Datagram, Listener, Net, Stream, TokioNet};
