@@ -1,23 +1,16 @@
 """The long tests. Each fails, or returns what its row of `testing.md` says."""
 
 import functools
-import os
 import re
 from collections.abc import Callable
 from pathlib import Path
 
 import figures
 import installation
+import mutants
 from pages import ROOT, Failure, table, write_block
 from session import PLAIN, Session, find
 
-# The packages of each group of mutants. `.cargo/mutants.toml` has their files.
-MUTANTS = {
-    "acl": ["acl"],
-    "certificates": ["connect-ca", "jwks"],
-    "proxies": ["mesh", "proxy-core", "proxy-plan"],
-    "writes": ["api", "catalog", "http-api", "rpc"],
-}
 FUZZ_SECONDS = 120
 
 
@@ -116,15 +109,6 @@ def fuzz(session: Session) -> str:
     return f"{len(executions)} targets for {FUZZ_SECONDS} s each, {sum(executions):,} inputs"
 
 
-def mutants(packages: list[str], session: Session) -> str:
-    """`cargo mutants` fails if one survives that its configuration does not excuse."""
-    chosen = [f"--package={package}" for package in packages]
-    resumes = ["--iterate"] if os.environ.get("PRAETOR_MUTANTS_RESUME") else []
-    session.soak("mutants", PRAETOR_MUTANTS=" ".join(chosen + resumes))
-    listed = session.run("cargo", "mutants", "--list", *chosen, PATH=f"{os.environ['PATH']}:{session.target}/linters/bin")
-    return f"None of {len(listed.splitlines()):,} mutants survives{', in a resumed run' if resumes else ''}"
-
-
 def platforms(session: Session) -> str:
     """The other platforms."""
     session.run(ROOT / "tests/platforms/run", "windows", "macos", "arm64", "arm64-musl", "musl", "packages")
@@ -154,7 +138,7 @@ ALL: dict[str, Callable[[Session], str]] = {
     "transitions": transitions,
     "differential": differential,
     "fuzz": fuzz,
-    **{f"mutants-{name}": functools.partial(mutants, packages) for name, packages in MUTANTS.items()},
+    **{f"mutants-{name}": functools.partial(mutants.run, packages) for name, packages in mutants.GROUPS.items()},
     "platforms": platforms,
     "cargo-install": installation.with_cargo,
     "package": installation.from_package,

@@ -8,7 +8,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TESTING = ROOT / "docs/reference/testing.md"
-PAGES = (ROOT / "README.md", ROOT / "docs/reference/benchmarks.md", TESTING)
+BENCHMARKS = ROOT / "docs/reference/benchmarks.md"
+PAGES = (ROOT / "README.md", BENCHMARKS, TESTING)
 VERSION: str = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 # `cargo xtask dist` refuses any other version after this comment.
 STAMP = f"<!--version-->{VERSION}"
@@ -73,3 +74,9 @@ def write_row(part: str, result: str, seconds: float) -> None:
 def write_attempt(part: str, seed: int) -> None:
     """Replaces an earlier success, so that `cargo xtask dist` refuses the page until the test has passed again."""
     TESTING.write_text(with_row(TESTING.read_text(), part, ["<!--version-->none", f"Not passed, with seed {seed}", ""]))
+
+
+def mark_benchmark(part: str, has_passed: bool) -> None:
+    """Adds or removes a line that makes `cargo xtask dist` refuse the page, because the part's tables are those of an earlier run."""
+    line = f"\nThe last run of `{part}` has <!--version-->not passed.\n"
+    BENCHMARKS.write_text(BENCHMARKS.read_text().replace(line, "") + ("" if has_passed else line))

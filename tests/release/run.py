@@ -3,26 +3,26 @@
 import argparse
 import os
 import sys
-import time
 from pathlib import Path
 
 import benchmarks
 import checks
-from pages import Failure, write_attempt, write_block, write_row
+from pages import Failure, mark_benchmark, write_attempt, write_block, write_row
 from session import Session
 
 PARTS = [*checks.ALL, *benchmarks.ALL]
 
 
 def run(part: str, session: Session) -> None:
-    """Runs a part. A test loses its earlier result however it ends, and a benchmark that fails leaves its tables as they were."""
+    """Runs a part. Its earlier result no longer counts, however it ends."""
     if part in checks.ALL:
-        began = time.monotonic()
         write_attempt(part, session.seed)
-        write_row(part, checks.ALL[part](session), time.monotonic() - began)
+        write_row(part, checks.ALL[part](session), session.seconds)
     else:
+        mark_benchmark(part, has_passed=False)
         for name, table in benchmarks.ALL[part](session).items():
             write_block(name, table)
+        mark_benchmark(part, has_passed=True)
 
 
 def main() -> int:

@@ -1,5 +1,6 @@
 """Checks that results reach the pages unchanged, and that no part lacks its place there."""
 
+import os
 import re
 import tempfile
 import tomllib
@@ -7,8 +8,10 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import benchmarks
 import checks
 import figures
+import mutants
 import pages
 import run
 from session import Session
@@ -37,6 +40,23 @@ class Mutants(unittest.TestCase):
         inner = {module for file in examined for module in file.with_suffix("").rglob("*.rs")}
         self.assertEqual([module for module in inner - examined if "tests" not in (module.stem, module.parent.name)], [])
 
+    def test_only_a_run_of_the_same_code_is_resumed(self) -> None:
+        with tempfile.TemporaryDirectory() as name:
+
+            def attempt(code: list[str], resume: str, earlier: float = 0) -> Session:
+                session = Session(target := Path(name), target, 7, target)
+                session.began -= earlier
+                soak = mock.Mock(side_effect=lambda *_, **__: (target / "mutants.out").mkdir(exist_ok=True))
+                with mock.patch.multiple(session, soak=soak), mock.patch.object(mutants, "listed", return_value=code):
+                    mock.patch.dict(os.environ, PRAETOR_MUTANTS_RESUME=resume)(mutants.run)(["acl"], session)
+                soak.assert_called_once_with("mutants", PRAETOR_MUTANTS="--package=acl" + " --iterate" * bool(resume))
+                return session
+
+            self.assertRaises(pages.Failure, attempt, ["a"], "1")
+            attempt(["a", "excused"], "", earlier=3600)
+            self.assertRaises(pages.Failure, attempt, ["a", "changed"], "1")
+            self.assertGreaterEqual(attempt(["a"], "1").seconds, 3600)
+
 
 class Pages(unittest.TestCase):
     def test_each_test_has_a_row_and_each_row_a_test(self) -> None:
@@ -52,6 +72,16 @@ class Pages(unittest.TestCase):
             with mock.patch.dict(checks.ALL, soak=mock.Mock(side_effect=KeyError)):
                 self.assertRaises(KeyError, run.run, "soak", Session(page, page, 7, page))
             self.assertEqual(pages.rows_of(page.read_text()), [["[`soak`](#soak)", "<!--version-->none", "Not passed, with seed 7", ""]])
+
+    def test_a_benchmark_that_fails_is_marked_until_it_passes(self) -> None:
+        with tempfile.TemporaryDirectory() as name, mock.patch.object(pages, "BENCHMARKS", page := Path(name, "benchmarks.md")):
+            page.write_text("# Benchmarks\n")
+            with mock.patch.dict(benchmarks.ALL, scale=mock.Mock(side_effect=[KeyError, KeyError, {}])):
+                for _ in range(2):
+                    self.assertRaises(KeyError, run.run, "scale", Session(page, page, 7, page))
+                    self.assertEqual(page.read_text(), "# Benchmarks\n\nThe last run of `scale` has <!--version-->not passed.\n")
+                run.run("scale", Session(page, page, 7, page))
+            self.assertEqual(page.read_text(), "# Benchmarks\n")
 
     def test_each_block_names_its_version_and_is_replaced_alone(self) -> None:
         for text in (page.read_text() for page in pages.PAGES):

@@ -6,7 +6,8 @@ import re
 import shutil
 import subprocess
 import sys
-from dataclasses import dataclass
+import time
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from pages import ROOT, VERSION, Failure
@@ -25,6 +26,12 @@ class Session:
     """The test build."""
     seed: int
     log: Path
+    began: float = field(default_factory=time.monotonic)
+
+    @property
+    def seconds(self) -> float:
+        """How long the part has taken."""
+        return time.monotonic() - self.began
 
     def run(self, *command: str | Path, **variables: str) -> str:
         """Runs a command, shows and logs its output, and returns that."""
