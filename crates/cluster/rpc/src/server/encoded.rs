@@ -7,7 +7,8 @@ use crate::{
 use ahash::AHashMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 use types::{
     changes::{Changes, Gap, Rows},
     codec,
@@ -16,6 +17,8 @@ use types::{
 
 /// The table is emptied when its rows would exceed this size, as estimated for JSON. Larger rows are not kept.
 const ENCODED_BYTES_MAX: usize = 32 << 20;
+/// It is also emptied at this age, because its rows keep records alive that the state may no longer have.
+const AGE_MAX: Duration = Duration::from_mins(1);
 /// What an entry counts beside its rows.
 const ENTRY_BYTES: usize = 4 << 10;
 const PLACEHOLDER: Rows = Rows::ListAgain(Gap::Compacted);
@@ -28,6 +31,7 @@ pub(super) struct EncodedChanges(Mutex<Table>);
 struct Table {
     latest: AHashMap<u64, Arc<Entry>>,
     bytes: usize,
+    first_kept: Option<Instant>,
 }
 
 struct Entry {
@@ -58,9 +62,11 @@ impl EncodedChanges {
     fn keep(&self, listing: u64, entry: Entry) -> Arc<Entry> {
         let (entry, mut table) = (Arc::new(entry), self.0.lock());
         table.bytes -= table.latest.remove(&listing).map_or(0, |replaced| replaced.bytes);
-        if table.bytes + entry.bytes > ENCODED_BYTES_MAX {
+        let is_old = table.first_kept.is_some_and(|first| first.elapsed() >= AGE_MAX);
+        if is_old || table.bytes + entry.bytes > ENCODED_BYTES_MAX {
             *table = Table::default();
         }
+        table.first_kept.get_or_insert_with(Instant::now);
         table.bytes += entry.bytes;
         table.latest.insert(listing, entry.clone());
         entry
@@ -70,7 +76,6 @@ impl EncodedChanges {
 #[cfg(test)]
 mod tests {
     use super::{super::requests::encode_answer, *};
-    use std::time::Duration;
     use types::{format::FORMAT, query::QueryMeta};
 
     fn answer(epoch: u64, key: &str) -> Answer {
@@ -91,6 +96,17 @@ mod tests {
             encoded.0.lock().latest[&0].clone()
         });
         assert!(Arc::ptr_eq(&first, &second) && !Arc::ptr_eq(&first, &other));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn listings_that_nobody_follows_any_more_do_not_accumulate() {
+        let (encoded, mut most) = (EncodedChanges::default(), 0);
+        for listing in 0..100 {
+            encoded.encode(listing, &answer(1, "a")).unwrap();
+            most = most.max(encoded.0.lock().latest.len());
+            tokio::time::advance(AGE_MAX / 10).await;
+        }
+        assert_eq!(most, 10);
     }
 
     #[test]
