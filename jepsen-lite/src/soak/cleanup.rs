@@ -3,6 +3,7 @@
 use crate::{
     client::{Client, Done},
     cluster::{Cluster, MANAGEMENT},
+    workload::ENTRY_KINDS,
 };
 use anyhow::{Result, anyhow, bail};
 use serde_json::{Value, json};
@@ -20,8 +21,10 @@ pub(super) fn delete_data(cluster: &Cluster) -> Result<()> {
     for id in list(client, "acl/tokens", "AccessorID")?.iter().filter(|id| id.contains(TOKEN_MARK)) {
         write(client, "DELETE", &format!("acl/token/{id}?"), "")?;
     }
-    for name in list(client, "config/service-defaults", "Name")? {
-        write(client, "DELETE", &format!("config/service-defaults/{name}?"), "")?;
+    for kind in ENTRY_KINDS {
+        for name in list(client, &format!("config/{kind}"), "Name")? {
+            write(client, "DELETE", &format!("config/{kind}/{name}?"), "")?;
+        }
     }
     write(client, "DELETE", "kv/jepsen/?recurse", "")
 }

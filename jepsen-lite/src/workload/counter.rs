@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 const CALLS: u64 = 200;
 const COUNTERS: u64 = 2;
-const KIND: &str = "service-resolver";
+pub(super) const KIND: &str = "service-resolver";
 
 /// A transactional counter workload.
 #[derive(Clone, Copy, Debug)]

@@ -19,6 +19,9 @@ pub use worker::{Shared, Worker};
 use anyhow::{Result, bail};
 use interface::{Rule, check_keys};
 
+/// The kinds of config entries that the workloads write.
+pub(crate) const ENTRY_KINDS: [&str; 2] = [counter::KIND, "service-defaults"];
+
 /// All workloads.
 pub const ALL: [&dyn Workload; 11] = [
     &kv::Kv,
