@@ -47,3 +47,22 @@ fn a_set_of_changes_is_applied_whole_or_not_at_all() {
     let written = rows.iter().filter(|row| row.index.modify == index).map(|row| row.name.as_str());
     assert_eq!((Vec::from_iter(written), rows.len()), (vec!["a", "b", "new"], 4));
 }
+
+#[test]
+fn changes_are_present_only_if_all_are_and_at_their_indexes() {
+    let mut w = World::default();
+    put(&mut w, defaults("a", "http"));
+    let set = |name, protocol, cas| EntryChange::Set { entry: defaults(name, protocol), cas };
+    let (tenancy, kind) = (Tenancy::default(), EntryKind::ServiceDefaults);
+    let delete =
+        |name: &str| EntryChange::Delete { tenancy: tenancy.clone(), kind, name: name.into(), cas: None };
+    for (changes, are_present) in [
+        (vec![set("a", "http", Some(w.index)), delete("b")], true),
+        (vec![set("a", "http", Some(w.index + 1))], false),
+        (vec![set("a", "http", None), set("b", "http", None)], false),
+        (vec![set("a", "grpc", None)], false),
+        (vec![delete("a")], false),
+    ] {
+        assert_eq!(w.store.has_entry_changes(&changes), are_present, "{changes:?}");
+    }
+}

@@ -11,6 +11,7 @@ mod external;
 mod history;
 mod indexes;
 mod intentions;
+mod owners;
 mod peering;
 mod peering_properties;
 mod prepared;

@@ -19,8 +19,8 @@ use types::{
 const LATENCY: Duration = Duration::from_millis(100);
 const SLOW: &str = "/v1/kv/slow";
 
-/// Answers each request with this status after [`LATENCY`], and records its token.
-struct Consul(u16, Mutex<Vec<SecretToken>>);
+/// Answers each request with this status or error after [`LATENCY`], and records its token.
+struct Consul(Result<u16, RequestError>, Mutex<Vec<SecretToken>>);
 
 impl ConsulServers for Consul {
     fn send<'a>(
@@ -34,7 +34,7 @@ impl ConsulServers for Consul {
             // The slowest attempt is the last one.
             let is_slow = call.path == SLOW && self.1.lock().len() == 19;
             sleep(if is_slow { SEND_TIMEOUT } else { LATENCY + wait }).await;
-            Ok(HttpReply { status: self.0, headers: Vec::new(), body: "rate limit exceeded".into() })
+            Ok(HttpReply { status: self.0.clone()?, headers: Vec::new(), body: "rate limit exceeded".into() })
         })
     }
 
@@ -51,7 +51,11 @@ impl ConsulServers for Consul {
 }
 
 async fn start(status: u16) -> (World, Arc<Consul>) {
-    let (world, consul) = (World::start().await, Arc::new(Consul(status, Mutex::default())));
+    start_with(Ok(status)).await
+}
+
+async fn start_with(answer: Result<u16, RequestError>) -> (World, Arc<Consul>) {
+    let (world, consul) = (World::start().await, Arc::new(Consul(answer, Mutex::default())));
     for server in world.servers.values().flatten() {
         server
             .service
@@ -134,6 +138,29 @@ async fn no_answer_of_consul_counts_after_the_take_over() {
         assert_eq!(ask(&client, call(effect)).await, Ok(MigrationAnswer::NotForwarded));
         assert_eq!(*consul.1.lock(), [SecretToken::new("caller")]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_without_an_answer_is_repeated_after_the_take_over_only_if_it_was_not_sent() {
+    for (error, expected) in [
+        (RequestError::Unknown, Err(RequestError::Unknown)),
+        (RequestError::NoServers, Ok(MigrationAnswer::NotForwarded)),
+    ] {
+        let (world, _) = start_with(Err(error)).await;
+        begin(&world).await;
+        let write = ask(&world.dc1(0).service, call(Effect::Write));
+        assert_eq!(tokio::join!(write, take_over(&world, LATENCY / 2)).0, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_phase_is_read_again_after_a_failed_confirmation_of_the_leader() {
+    let (world, _) = start(200).await;
+    let (leader, token) = (&world.dc1(0).service, SecretToken::default());
+    *world.dc1(0).consensus.read_error.lock() = Some(RequestError::NoLeader);
+    let phase = leader.migrate_here(leader.server.as_ref().unwrap(), &token, MigrationRequest::Phase).await;
+    assert_eq!(phase, Ok(MigrationAnswer::Phase(Phase::Forwarding)));
+    assert_eq!(*world.dc1(0).consensus.read_error.lock(), None);
 }
 
 #[tokio::test(start_paused = true)]
