@@ -27,7 +27,8 @@ def listed(session: Session, chosen: list[str]) -> list[str]:
 
 def run(packages: list[str], session: Session) -> str:
     """`cargo mutants` fails if one survives that its configuration does not excuse. A resumed run counts with those before it."""
-    chosen, record = [f"--package={package}" for package in packages], session.target / "mutants.out/release.json"
+    chosen, output = [f"--package={package}" for package in packages], session.target / f"mutants-{packages[0]}"
+    record = output / "mutants.out/release.json"
     resumes = bool(os.environ.get("PRAETOR_MUTANTS_RESUME"))
     if resumes:
         last = json.loads(record.read_text()) if record.exists() else None
@@ -37,7 +38,7 @@ def run(packages: list[str], session: Session) -> str:
     elif record.parent.exists():
         shutil.rmtree(record.parent)
     try:
-        session.soak("mutants", PRAETOR_MUTANTS=" ".join(chosen + ["--iterate"] * resumes))
+        session.soak("mutants", PRAETOR_MUTANTS=" ".join(chosen + ["--iterate"] * resumes), PRAETOR_MUTANTS_OUTPUT=str(output))
     finally:
         if record.parent.exists():
             record.write_text(json.dumps({"mutants": listed(session, chosen), "seconds": session.seconds}))

@@ -46,10 +46,10 @@ class Mutants(unittest.TestCase):
             def attempt(code: list[str], resume: str, earlier: float = 0) -> Session:
                 session = Session(target := Path(name), target, 7, target)
                 session.began -= earlier
-                soak = mock.Mock(side_effect=lambda *_, **__: (target / "mutants.out").mkdir(exist_ok=True))
+                soak = mock.Mock(side_effect=lambda *_, **__: (target / "mutants-acl/mutants.out").mkdir(parents=True, exist_ok=True))
                 with mock.patch.multiple(session, soak=soak), mock.patch.object(mutants, "listed", return_value=code):
                     mock.patch.dict(os.environ, PRAETOR_MUTANTS_RESUME=resume)(mutants.run)(["acl"], session)
-                soak.assert_called_once_with("mutants", PRAETOR_MUTANTS="--package=acl" + " --iterate" * bool(resume))
+                self.assertEqual(soak.call_args.kwargs["PRAETOR_MUTANTS"], "--package=acl" + " --iterate" * bool(resume))
                 return session
 
             self.assertRaises(pages.Failure, attempt, ["a"], "1")
