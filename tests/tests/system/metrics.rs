@@ -179,9 +179,13 @@ fn metrics_reach_sinks_and_are_dumped_on_a_signal() -> Result<()> {
     })?;
 
     let server = &mut cluster.nodes[0];
-    server.signal(Signal::USR1)?;
     let dumped = |log: &str| log.contains("][G] 'consul.raft.peers': 3.000") && log.contains("][S] 'consul.");
-    wait_for("metrics in the log", || dumped(&server.log()).then_some(()))?;
+    // A dump has the samples of the last complete interval, which can have ended before the first request.
+    wait_for("metrics in the log", || {
+        server.get("/v1/agent/metrics")?["Samples"].get(0)?;
+        server.signal(Signal::USR1).ok()?;
+        dumped(&server.log()).then_some(())
+    })?;
     ensure!(server.get("/v1/status/leader").is_some(), "the signal ended the agent");
     Ok(())
 }
