@@ -7,7 +7,7 @@ use crate::{
 use ahash::AHashMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::{mem::take, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::{
     changes::{Changes, Gap, Rows},
@@ -17,7 +17,7 @@ use types::{
 
 /// The table is emptied when its rows would exceed this size, as estimated for JSON. Larger rows are not kept.
 const ENCODED_BYTES_MAX: usize = 32 << 20;
-/// It is also emptied at this age, because its rows keep records alive that the state may no longer have.
+/// The next entry also empties a table of this age, whose rows keep records alive that the state may no longer have.
 const AGE_MAX: Duration = Duration::from_mins(1);
 /// What an entry counts beside its rows.
 const ENTRY_BYTES: usize = 4 << 10;
@@ -61,14 +61,15 @@ impl EncodedChanges {
 
     fn keep(&self, listing: u64, entry: Entry) -> Arc<Entry> {
         let (entry, mut table) = (Arc::new(entry), self.0.lock());
-        table.bytes -= table.latest.remove(&listing).map_or(0, |replaced| replaced.bytes);
+        let replaced = table.latest.remove(&listing);
+        table.bytes -= replaced.as_ref().map_or(0, |replaced| replaced.bytes);
         let is_old = table.first_kept.is_some_and(|first| first.elapsed() >= AGE_MAX);
-        if is_old || table.bytes + entry.bytes > ENCODED_BYTES_MAX {
-            *table = Table::default();
-        }
+        let emptied = (is_old || table.bytes + entry.bytes > ENCODED_BYTES_MAX).then(|| take(&mut *table));
         table.first_kept.get_or_insert_with(Instant::now);
         table.bytes += entry.bytes;
         table.latest.insert(listing, entry.clone());
+        // Other listings do not wait while the rows are freed.
+        drop((table, replaced, emptied));
         entry
     }
 }
