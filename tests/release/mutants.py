@@ -21,19 +21,26 @@ GROUPS = {
 def listed(session: Session, chosen: list[str]) -> list[str]:
     """The lines that each mutant changes. The mutant of a whole function has that function's text."""
     command, path = ("cargo", "mutants", "--list", "--json", *chosen), f"{os.environ['PATH']}:{session.target}/linters/bin"
-    output = subprocess.check_output(command, cwd=ROOT, env=os.environ | {"PATH": path})
-    return ["".join(re.findall(r"^[-+].*\n", mutant["diff"], re.MULTILINE)) for mutant in json.loads(output)]
+    done = subprocess.run(command, cwd=ROOT, env=os.environ | {"PATH": path}, stdout=subprocess.PIPE, check=False)
+    if done.returncode:
+        raise Failure(f"`cargo mutants --list` exited with {done.returncode}")
+    return ["".join(re.findall(r"^[-+].*\n", mutant["diff"], re.MULTILINE)) for mutant in json.loads(done.stdout)]
 
 
 def run(packages: list[str], session: Session) -> str:
-    """`cargo mutants` fails if one survives that its configuration does not excuse. A resumed run counts with those before it."""
+    """`cargo mutants` fails if one survives that its configuration does not excuse.
+
+    A resumed run counts with those before it. Its result says so, because only the mutated lines are known to be the same.
+    """
     chosen, output = [f"--package={package}" for package in packages], session.target / f"mutants-{packages[0]}"
     record = output / "mutants.out/release.json"
     resumes = bool(os.environ.get("PRAETOR_MUTANTS_RESUME"))
     if resumes:
         last = json.loads(record.read_text()) if record.exists() else None
         if not last or not set(listed(session, chosen)) <= set(last["mutants"]):
-            raise Failure("the last run has not tested this code, so it cannot be resumed")
+            raise Failure("the last run has not tested this code. Unset PRAETOR_MUTANTS_RESUME to start again")
+        if last["seed"] != session.seed:
+            raise Failure(f"set PRAETOR_SEED={last['seed']} to resume the last run")
         session.began -= last["seconds"]
     elif record.parent.exists():
         shutil.rmtree(record.parent)
@@ -41,5 +48,5 @@ def run(packages: list[str], session: Session) -> str:
         session.soak("mutants", PRAETOR_MUTANTS=" ".join(chosen + ["--iterate"] * resumes), PRAETOR_MUTANTS_OUTPUT=str(output))
     finally:
         if record.parent.exists():
-            record.write_text(json.dumps({"mutants": listed(session, chosen), "seconds": session.seconds}))
-    return f"None of {len(listed(session, chosen)):,} mutants survives"
+            record.write_text(json.dumps({"mutants": listed(session, chosen), "seconds": session.seconds, "seed": session.seed}))
+    return f"None of {len(listed(session, chosen)):,} mutants survives" + ", in a resumed run" * resumes

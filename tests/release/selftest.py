@@ -43,19 +43,25 @@ class Mutants(unittest.TestCase):
     def test_only_a_run_of_the_same_code_is_resumed(self) -> None:
         with tempfile.TemporaryDirectory() as name:
 
-            def attempt(code: list[str], resume: str, earlier: float = 0) -> Session:
-                session = Session(target := Path(name), target, 7, target)
+            def attempt(code: list[str], resume: str, earlier: float = 0, seed: int = 7) -> Session:
+                session = Session(target := Path(name), target, seed, target)
                 session.began -= earlier
                 soak = mock.Mock(side_effect=lambda *_, **__: (target / "mutants-acl/mutants.out").mkdir(parents=True, exist_ok=True))
                 with mock.patch.multiple(session, soak=soak), mock.patch.object(mutants, "listed", return_value=code):
-                    mock.patch.dict(os.environ, PRAETOR_MUTANTS_RESUME=resume)(mutants.run)(["acl"], session)
+                    result = mock.patch.dict(os.environ, PRAETOR_MUTANTS_RESUME=resume)(mutants.run)(["acl"], session)
+                self.assertEqual("resumed" in result, bool(resume))
                 self.assertEqual(soak.call_args.kwargs["PRAETOR_MUTANTS"], "--package=acl" + " --iterate" * bool(resume))
                 return session
 
             self.assertRaises(pages.Failure, attempt, ["a"], "1")
             attempt(["a", "excused"], "", earlier=3600)
             self.assertRaises(pages.Failure, attempt, ["a", "changed"], "1")
+            self.assertRaisesRegex(pages.Failure, "PRAETOR_SEED=7", attempt, ["a"], "1", seed=8)
             self.assertGreaterEqual(attempt(["a"], "1").seconds, 3600)
+
+    def test_a_listing_that_fails_ends_only_its_part(self) -> None:
+        with mock.patch("subprocess.run", return_value=mock.Mock(returncode=101)):
+            self.assertRaises(pages.Failure, mutants.listed, Session(pages.ROOT, pages.ROOT, 7, pages.ROOT), [])
 
 
 class Pages(unittest.TestCase):

@@ -79,6 +79,12 @@ mod tests {
     }
 
     #[test]
+    fn a_benchmark_that_has_not_passed_is_no_result() {
+        let page = format!("{MEASURED_WITH}0.4.0\nThe last run of `scale` has {MEASURED_WITH}not passed.");
+        assert_eq!(Vec::from_iter(other_versions(&page, "0.4.0")), [(2, "not")]);
+    }
+
+    #[test]
     fn a_new_section_needs_a_new_version() {
         assert!(
             changelog("# Changelog\n## 0.3.0 - unreleased\n### Mesh\n## 0.2.0 - 2027-01-01\n", "0.3.0")
