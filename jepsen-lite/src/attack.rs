@@ -96,7 +96,10 @@ pub fn attack(
 }
 
 /// Starts a cluster, runs `work` once it is healthy, and stops it.
-pub(crate) fn with_cluster<T: Send>(
+///
+/// # Errors
+/// The cluster does not become healthy, or `work` fails or panics.
+pub fn with_cluster<T: Send>(
     setup: &Setup,
     settings: &str,
     interrupted: &(dyn Fn() -> bool + Sync),

@@ -13,7 +13,10 @@ use std::time::Duration;
 const TOKEN_MARK: &str = "-0000-4000-8000-";
 
 /// Deletes the workloads' keys, nodes with their services and sessions, tokens and config entries. It can be repeated after an error.
-pub(super) fn delete_data(cluster: &Cluster) -> Result<()> {
+///
+/// # Errors
+/// The first server does not answer, or refuses a request.
+pub fn delete_data(cluster: &Cluster) -> Result<()> {
     let client = &mut Client::new(cluster.servers[0].http(), Duration::from_secs(10));
     for node in list(client, "catalog/nodes", "Node")?.iter().filter(|node| node.starts_with("jepsen-")) {
         write(client, "PUT", "catalog/deregister?", &json!({ "Node": node }).to_string())?;

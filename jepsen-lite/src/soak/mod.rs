@@ -2,7 +2,7 @@
 //!
 //! No nemesis stops the first server of a datacenter, because a restart would hide a leak.
 
-mod cleanup;
+pub mod cleanup;
 pub mod trend;
 
 use crate::{

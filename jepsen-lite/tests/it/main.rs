@@ -1,5 +1,6 @@
 //! Short runs against the workspace's own binary.
 
+mod cleanup;
 mod federation;
 mod overload;
 mod recorded;
