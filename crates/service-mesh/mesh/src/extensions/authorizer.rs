@@ -253,3 +253,6 @@ fn names(of: &Settings, key: &str) -> Vec<Text> {
     };
     of.list(key).iter().map(one).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -143,3 +143,36 @@ fn logical_dns_uses_one_address() {
         assert!(matches!(cluster.discovery, Discovery::Dns { all, .. } if all == expected), "{discovery}");
     }
 }
+
+/// Envoy's filters for providers named `a`, `b` and so on.
+fn written(entries: &[Json]) -> Vec<Json> {
+    crate::write::http::http_filter(&Filter::Jwt(Box::new(plan(entries, 0))))
+}
+
+#[test]
+fn envoy_removes_the_headers_of_claims_before_it_verifies() {
+    let names = |filters: &[Json]| Json::from_iter(filters.iter().map(|filter| filter["name"].clone()));
+    assert_eq!(names(&written(&[json!({})])), json!(["envoy.filters.http.jwt_authn"]));
+    let filters = written(&[json!({ "ClaimsToHeaders": [{ "Claim": "sub", "Header": "X-User" }] })]);
+    assert_eq!(
+        names(&filters),
+        json!(["praetor.filters.http.claim_headers", "envoy.filters.http.jwt_authn"])
+    );
+    assert_eq!(filters[0]["typed_config"]["mutations"]["request_mutations"], json!([{ "remove": "x-user" }]));
+}
+
+#[test]
+fn envoy_verifies_each_provider_with_its_own_keys() {
+    let strict = json!({ "Issuer": "i", "Audiences": ["x"], "Reject": true, "Locations": [{ "Cookie": { "Name": "t" } }] });
+    let fetched = json!({ "JSONWebKeySet": { "Remote": { "URI": "http://keys/jwks" } } });
+    let filter = &written(&[strict, fetched])[0]["typed_config"];
+    let any_of = |name: &str, otherwise: &str| json!({ "requires_any": { "requirements": [{ "provider_name": name }, { otherwise: {} }] } });
+    let groups = json!([any_of("a", "allow_missing"), any_of("b", "allow_missing_or_failed")]);
+    assert_eq!(filter["rules"][0]["requires"]["requires_all"]["requirements"], groups);
+    let expected = json!({
+        "issuer": "i", "audiences": ["x"], "from_cookies": ["t"], "payload_in_metadata": "jwt_payload_a",
+        "local_jwks": { "filename": "/keys" },
+    });
+    assert_eq!(filter["providers"]["a"], expected);
+    assert_eq!(filter["providers"]["b"]["remote_jwks"]["http_uri"]["uri"], "http://keys/jwks");
+}

@@ -227,3 +227,9 @@ fn a_request_without_the_token_of_an_intention_does_not_fall_through() {
         assert_eq!(decisions, expected, "{first}, default {default}");
     }
 }
+
+#[test]
+fn a_source_that_an_earlier_one_covers_has_no_rule() {
+    let sources = json!([{ "Name": "web", "Action": "deny" }, { "Name": "WEB", "Action": "deny" }]);
+    assert_eq!(service(sources, true, 0).rules.len(), 1);
+}

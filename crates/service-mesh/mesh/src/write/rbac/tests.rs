@@ -348,3 +348,18 @@ fn a_deny_that_overlaps_no_allow_is_left_out() {
         |scope: &str, result| Rule { matches: Condition::matcher(json!(scope)), result, scope: scope.into() };
     assert_eq!(first_match(vec![rule("a", false), rule("b", true)]).alternatives(&PRINCIPALS), [json!("b")]);
 }
+
+#[test]
+fn twice_as_many_runs_are_nested_one_level_deeper() {
+    fn depth(condition: &Condition) -> usize {
+        match condition {
+            Condition::Constant(_) | Condition::Matcher(_) => 0,
+            Condition::Not(operand) => 1 + depth(operand),
+            Condition::All(all) | Condition::Any(all) => 1 + all.iter().map(depth).max().unwrap(),
+        }
+    }
+    let rule =
+        |i: usize| Rule { matches: Condition::matcher(json!(i)), result: i % 2 == 1, scope: String::new() };
+    let [few, many] = [16, 16 << 4].map(|runs| depth(&first_match((0..runs).map(rule).collect())));
+    assert_eq!(many, few + 4);
+}
