@@ -112,7 +112,7 @@ pub(super) fn read(
     Ok(Change::Authorize(filter, planned, target.service))
 }
 
-/// Parses a list of string matchers, such as `[{Exact = "a"}, {Prefix = "x-"}]`.
+/// Parses a list of matchers for header names, such as `[{Exact = "a"}, {Prefix = "x-"}]`.
 fn patterns(of: &Settings, key: &str) -> Result<Json, String> {
     if of.list(key).is_empty() {
         return Ok(Json::Null);
@@ -125,7 +125,8 @@ fn patterns(of: &Settings, key: &str) -> Result<Json, String> {
             Some(how) => json!({ how.to_lowercase(): args.text(how) }),
             None => json!({ "safe_regex": { "regex": args.text("SafeRegex") } }),
         };
-        if args.flag("IgnoreCase") && texts.is_some() {
+        // Envoy matches lower-case names. If `X-User` matched nothing, a client's header would take the place of the authorizer's.
+        if texts.is_some_and(|how| args.flag("IgnoreCase") || args.text(how).contains(char::is_uppercase)) {
             out["ignore_case"] = true.into();
         }
         Ok(out)

@@ -7,32 +7,50 @@ use std::time::Duration;
 
 const BUILT_IN: ProxyKind = ProxyKind::Planned { format: Authorizer::SINCE_FORMAT, has_bootstrap: true };
 
-/// The resources of an HTTP service's sidecar that has the extension with `arguments`.
-fn sidecar(kind: ProxyKind, arguments: Json, entries: &[Json], upstreams: Json) -> Resources {
+/// The `service-defaults` of `web`, with the extension.
+fn protected(protocol: &str, required: bool, arguments: Json) -> Json {
+    let extensions = json!([{ "Name": "builtin/ext-authz", "Required": required, "Arguments": arguments }]);
+    json!({ "Kind": "service-defaults", "Name": "web", "Protocol": protocol, "EnvoyExtensions": extensions })
+}
+
+/// The resources of the sidecar of `web`.
+fn sidecar(kind: ProxyKind, entries: &[Json], upstreams: Json) -> Resources {
     let mut world = World { kind: Some(kind), ..World::default() };
-    let extensions = json!([{ "Name": "builtin/ext-authz", "Required": true, "Arguments": arguments }]);
-    world.write(json!({ "Kind": "service-defaults", "Name": "web", "Protocol": "http", "EnvoyExtensions": extensions }));
     entries.iter().for_each(|entry| world.write(entry.clone()));
     let proxy = json!({ "DestinationServiceName": "web", "LocalServicePort": 80, "Upstreams": upstreams });
     world.configure("connect-proxy", proxy).resources.unwrap()
 }
 
+/// What the built-in proxy's public listener does, if it is open.
+fn public_handler(resources: &Resources) -> Option<Handler> {
+    resources.decoded_plans().find_map(|plan| match plan {
+        Resource::Listener(l) if l.name.starts_with("public") => Some(l.chains[0].handler.clone()),
+        _ => None,
+    })
+}
+
 /// The filters of the built-in proxy's public listener.
-fn steps(arguments: Json, entries: &[Json]) -> Vec<Step> {
-    let resources = sidecar(BUILT_IN, arguments, entries, json!([]));
-    let listener = resources.decoded_plans().find_map(|plan| match plan {
-        Resource::Listener(listener) => Some(listener),
+fn steps(entries: &[Json]) -> Vec<Step> {
+    let handler = public_handler(&sidecar(BUILT_IN, entries, json!([])));
+    let Some(Handler::Http(http)) = handler else { panic!("not HTTP") };
+    http.filters.clone()
+}
+
+/// The built-in proxy's cluster for a service.
+fn cluster_of(resources: &Resources, service: &str) -> Cluster {
+    let name = format!("{service}.default.dc1.internal.local.consul");
+    let found = resources.decoded_plans().find_map(|plan| match plan {
+        Resource::Cluster(cluster) if cluster.name == name.as_str() => Some(*cluster),
         _ => None,
     });
-    let Handler::Http(http) = &listener.unwrap().chains[0].handler else { panic!("not HTTP") };
-    http.filters.clone()
+    found.unwrap()
 }
 
 /// What `config` becomes for the built-in proxy, and for Envoy.
 fn translated(config: Json) -> (Authorizer, Json) {
-    let arguments = json!({ "Config": config });
-    let Some(Step::Authorize(planned)) = steps(arguments.clone(), &[]).pop() else { panic!("{config}") };
-    let resources = sidecar(ProxyKind::Envoy, arguments, &[], json!([]));
+    let entries = [protected("http", true, json!({ "Config": config }))];
+    let Some(Step::Authorize(planned)) = steps(&entries).pop() else { panic!("{config}") };
+    let resources = sidecar(ProxyKind::Envoy, &entries, json!([]));
     let listener = resources.of_kind(Kind::Listener).next().unwrap().1.to_json(Kind::Listener);
     let filters = listener["filter_chains"][0]["filters"][0]["typed_config"]["http_filters"].as_array();
     let filter = filters.unwrap().iter().find(|filter| filter["name"] == "envoy.filters.http.ext_authz");
@@ -52,7 +70,7 @@ fn each_list_of_headers_reaches_both_proxies() {
             "HeadersToAdd": [{ "Key": "x-key", "Value": "1" }],
         },
         "AuthorizationResponse": {
-            "AllowedUpstreamHeaders": [{ "Suffix": "c" }],
+            "AllowedUpstreamHeaders": [{ "Suffix": "-C" }],
             "AllowedUpstreamHeadersToAppend": [{ "Contains": "d" }],
             "AllowedClientHeadersOnSuccess": [{ "SafeRegex": "e+", "IgnoreCase": true }],
             "AllowedClientHeaders": [{ "Exact": "f" }],
@@ -61,7 +79,7 @@ fn each_list_of_headers_reaches_both_proxies() {
     let expected = HttpAuthorizer {
         path_prefix: "".into(),
         to_authorizer: vec![Text::Exact("a".into(), true), Text::Prefix("b".into(), true)],
-        to_upstream: vec![Text::Suffix("c".into(), true)],
+        to_upstream: vec![Text::Suffix("-C".into(), true)],
         appended_to_upstream: vec![Text::Contains("d".into(), true)],
         to_allowed_client: vec![Text::Regex("e+".into())],
         to_denied_client: vec![Text::Exact("f".into(), true)],
@@ -74,7 +92,7 @@ fn each_list_of_headers_reaches_both_proxies() {
     let service = &envoy["http_service"];
     assert_eq!(service["authorization_request"]["headers_to_add"], json!([{ "key": "x-key", "value": "1" }]));
     let response = json!({
-        "allowed_upstream_headers": { "patterns": [{ "suffix": "c" }] },
+        "allowed_upstream_headers": { "patterns": [{ "suffix": "-C", "ignore_case": true }] },
         "allowed_upstream_headers_to_append": { "patterns": [{ "contains": "d" }] },
         "allowed_client_headers_on_success": { "patterns": [{ "safe_regex": { "regex": "e+" } }] },
         "allowed_client_headers": { "patterns": [{ "exact": "f" }] },
@@ -123,7 +141,7 @@ fn an_authorizer_between_the_filters_of_a_jwt_follows_its_verification() {
     });
     let place = json!({ "Location": "BeforeFirstMatch", "FilterName": crate::write::jwt::FILTER });
     let arguments = json!({ "Config": { "GrpcService": { "Target": local() } }, "InsertOptions": place });
-    let steps = steps(arguments, &[provider, intentions]);
+    let steps = steps(&[protected("http", true, arguments), provider, intentions]);
     assert!(matches!(steps[..], [.., Step::Jwt(_), Step::Authorize(_), Step::Intentions]), "{steps:?}");
 }
 
@@ -140,11 +158,75 @@ fn only_the_upstream_of_the_authorizer_configures_its_cluster() {
         let mut upstream =
             json!({ "DestinationName": "db", "LocalBindPort": 1, "Config": { "connect_timeout_ms": 1234 } });
         upstream[key] = value.into();
-        let resources = sidecar(BUILT_IN, arguments.clone(), &[], json!([upstream]));
-        let timeout = resources.decoded_plans().find_map(|plan| match plan {
-            Resource::Cluster(c) if c.name == "db.default.dc1.internal.local.consul" => c.connect_timeout,
-            _ => None,
-        });
+        let resources = sidecar(BUILT_IN, &[protected("http", true, arguments.clone())], json!([upstream]));
+        let timeout = cluster_of(&resources, "db").connect_timeout;
         assert_eq!(timeout, Some(Duration::from_millis(if applies { 1234 } else { 5000 })), "{upstream}");
+    }
+}
+
+#[test]
+fn a_listener_has_its_authorizer_or_is_closed() {
+    let [http, grpc] =
+        ["HttpService", "GrpcService"].map(|service| json!({ service: { "Target": local() } }));
+    let with_metadata = json!({ "GrpcService": { "Target": local() }, "MetadataContextNamespaces": ["jwt"] });
+    let before = |name: &str| json!({ "Location": "BeforeFirstMatch", "FilterName": name });
+    for (protocol, config, place, expected) in [
+        ("http", &http, json!({}), Some("Intentions Authorize")),
+        ("http", &grpc, json!({ "Location": "First" }), Some("Authorize Intentions")),
+        ("http", &http, before("envoy.filters.http.rbac"), Some("Authorize Intentions")),
+        ("http", &http, before("missing"), None),
+        ("http", &with_metadata, json!({}), None),
+        ("tcp", &grpc, json!({}), Some("local_ext_authz")),
+        ("tcp", &http, json!({}), None),
+    ] {
+        let entry = protected(protocol, false, json!({ "Config": config, "InsertOptions": place }));
+        let resources = sidecar(BUILT_IN, &[entry], json!([]));
+        let name = |filter: &Step| match filter {
+            Step::Intentions => Some("Intentions"),
+            Step::Authorize(_) => Some("Authorize"),
+            _ => None,
+        };
+        let steps = public_handler(&resources).map(|handler| match handler {
+            Handler::Http(http) => Vec::from_iter(http.filters.iter().filter_map(name)).join(" "),
+            Handler::Tcp(tcp) => tcp.authorizers[0].cluster.to_string(),
+            Handler::Close => String::new(),
+        });
+        assert_eq!(steps.as_deref(), expected, "{protocol} {config} {place}");
+        assert_eq!(resources.refused.is_empty(), expected.is_some());
+    }
+}
+
+#[test]
+fn an_authorizer_has_its_cluster_whatever_leads_to_its_service() {
+    let defaults = json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } });
+    let resolver = |more: Json| {
+        let mut entry = json!({ "Kind": "service-resolver", "Name": "db" });
+        entry.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        entry
+    };
+    let splits = json!([{ "Weight": 100, "ServiceSubset": "a" }]);
+    let splitter = json!({ "Kind": "service-splitter", "Name": "db", "Splits": splits });
+    let subsets = json!({ "a": { "OnlyPassing": true } });
+    for (authorizer, mut entries, of_db, called) in [
+        ("db", vec![], json!({}), "db.default"),
+        ("guard", vec![], json!({}), "guard.default"),
+        ("db", vec![], json!({ "connect_timeout_ms": 1234 }), "db.default"),
+        ("db", vec![resolver(json!({ "Subsets": subsets })), splitter], json!({}), "db.default"),
+        (
+            "db",
+            vec![resolver(json!({ "Subsets": subsets, "DefaultSubset": "a" }))],
+            json!({}),
+            "a.db.default",
+        ),
+        ("db", vec![resolver(json!({ "Redirect": { "Service": "api" } }))], json!({}), "api.default"),
+    ] {
+        let config = json!({ "HttpService": { "Target": { "Service": { "Name": authorizer } } } });
+        entries.extend([defaults.clone(), protected("http", false, json!({ "Config": config }))]);
+        let upstreams = json!([
+            { "DestinationName": "api", "LocalBindPort": 1 },
+            { "DestinationName": "db", "LocalBindPort": 2, "Config": of_db },
+        ]);
+        let tls = json!(cluster_of(&sidecar(BUILT_IN, &entries, upstreams), authorizer).tls).to_string();
+        assert!(tls.contains(&format!("\"{called}.dc1")), "{entries:?}: {tls}");
     }
 }
