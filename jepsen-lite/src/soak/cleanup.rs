@@ -5,7 +5,7 @@ use crate::{
     cluster::{Cluster, MANAGEMENT},
     workload::ENTRY_KINDS,
 };
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -35,8 +35,9 @@ pub fn delete_data(cluster: &Cluster) -> Result<()> {
 fn list(client: &mut Client, path: &str, field: &str) -> Result<Vec<String>> {
     let read = client.send("GET", &format!("/v1/{path}?token={MANAGEMENT}"), "").read();
     let (rows, _) = read.map_err(|e| anyhow!("{path}: {e}"))?;
-    let rows = rows.as_ref().and_then(Value::as_array).into_iter().flatten();
-    Ok(rows.filter_map(|row| row[field].as_str().map(str::to_owned)).collect())
+    let Some(Value::Array(rows)) = rows else { bail!("{path} is not a list") };
+    let name = |row: &Value| row[field].as_str().map(str::to_owned);
+    rows.iter().map(name).collect::<Option<_>>().with_context(|| format!("a row of {path} has no {field}"))
 }
 
 fn write(client: &mut Client, method: &str, path_and_query: &str, body: &str) -> Result<()> {

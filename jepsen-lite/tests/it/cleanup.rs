@@ -14,9 +14,9 @@ use jepsen_lite::{
 use serde_json::Value;
 use std::{collections::BTreeMap, process::Command, time::Duration};
 
-/// The servers add and remove these records by themselves.
+/// The servers add and remove these records by themselves. The soak's bound on memory covers them.
 const INTERNAL: [&str; 3] = ["Coordinate", "Index", "Tombstone"];
-/// The records of a new cluster.
+/// The records of a new datacenter.
 const INITIAL: [(&str, u64); 7] = [
     ("ACLToken", 1),
     ("Autopilot", 1),
@@ -27,14 +27,14 @@ const INITIAL: [(&str, u64); 7] = [
     ("Service", 3),
 ];
 
-/// The number of records of each type that is not internal, in a snapshot of the primary datacenter.
-fn records(cluster: &Cluster) -> Result<BTreeMap<String, u64>> {
+/// The number of records of each type that is not internal, in a snapshot of the datacenter of a server.
+fn records(cluster: &Cluster, server: usize) -> Result<BTreeMap<String, u64>> {
     let snapshot = |arguments: &[&str]| {
         let output = Command::new(&cluster.setup().binary)
             .arg("snapshot")
             .args(arguments)
             .arg(cluster.setup().dir.join("state.snap"))
-            .env("CONSUL_HTTP_ADDR", cluster.servers[0].http().to_string())
+            .env("CONSUL_HTTP_ADDR", cluster.servers[server].http().to_string())
             .env("CONSUL_HTTP_TOKEN", MANAGEMENT)
             .output()?;
         ensure!(output.status.success(), "{output:?}");
@@ -60,11 +60,19 @@ fn no_workload_leaves_records_behind() -> Result<()> {
             let outcomes = run(cluster, workload, &Mix::of("none")?, &plan, None, &|| false)?;
             ensure!(outcomes.ok > 0, "seed {seed}: {}", report::text(&outcomes, None));
         }
-        delete_data(cluster)?;
         let initial = BTreeMap::from(INITIAL.map(|(name, count)| (name.to_owned(), count)));
-        // The leader registers the servers and their federation states in the background.
-        wait_for("only the initial records", || (records(cluster).ok()? == initial).then_some(()))
-            .with_context(|| format!("seed {seed}: {:?}", records(cluster)))?;
+        let written = records(cluster, 0)?;
+        for name in ["ACLToken", "ConfigEntry", "KVS", "Node"] {
+            ensure!(written.get(name) > initial.get(name), "seed {seed}: no {name} to delete in {written:?}");
+        }
+        delete_data(cluster)?;
+        for server in cluster.datacenter_ranges().into_iter().map(|servers| servers.start) {
+            // Leaders register the servers, and replicate, in the background.
+            wait_for("only the initial records", || {
+                (records(cluster, server).ok()? == initial).then_some(())
+            })
+            .with_context(|| format!("seed {seed}, server {server}: {:?}", records(cluster, server)))?;
+        }
         Ok(())
     })
 }
