@@ -3,7 +3,7 @@
 //! A replica at index `R` must equal any later full listing whose index is at most `R`.
 //! Both are recorded under the same index, so that [`rules::contents`] compares them.
 
-use super::{Checked, Worker, Workload, interface::check_rules, worker};
+use super::{Checked, PRIMARY, Worker, Workload, interface::check_rules, worker};
 use crate::{
     history::{Call, Outcome},
     ops::Op,
@@ -80,9 +80,13 @@ impl Listing {
             (true, false) => (
                 "PUT",
                 "/v1/catalog/register",
-                json!({ "Node": name, "Address": "192.0.2.1", "Service": service }),
+                json!({ "Datacenter": PRIMARY, "Node": name, "Address": "192.0.2.1", "Service": service }),
             ),
-            (true, true) => ("PUT", "/v1/catalog/deregister", json!({ "Node": name, "ServiceID": id })),
+            (true, true) => (
+                "PUT",
+                "/v1/catalog/deregister",
+                json!({ "Datacenter": PRIMARY, "Node": name, "ServiceID": id }),
+            ),
         };
         worker.write(&self.key, (method, path, &body.to_string()), |_| {
             if deletes { Op::Delete } else { Op::Write { value } }

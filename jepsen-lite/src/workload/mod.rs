@@ -19,6 +19,9 @@ pub use worker::{Shared, Worker};
 use anyhow::{Result, bail};
 use interface::{Rule, check_keys};
 
+/// The primary datacenter. Catalog writes name it in their body, because they ignore `?dc=`.
+const PRIMARY: &str = "dc1";
+
 /// The kinds of config entries that the workloads write.
 pub(crate) const ENTRY_KINDS: [&str; 2] = [counter::KIND, "service-defaults"];
 

@@ -1,6 +1,6 @@
 //! Registrations: a service is registered, updated and deregistered, and read from every server.
 
-use super::{Checked, Worker, Workload, check_keys};
+use super::{Checked, PRIMARY, Worker, Workload, check_keys};
 use crate::{
     history::{Call, Outcome},
     ops::{Mode, Op, Register},
@@ -12,8 +12,6 @@ use std::time::Duration;
 const NAMES: u64 = 2;
 const CALLS: u64 = 200;
 const NODE: &str = "jepsen-node";
-/// The datacenter to name in the body of catalog writes, which ignore `?dc=`.
-const DATACENTER: &str = "dc1";
 
 /// The service registration workload.
 #[derive(Debug)]
@@ -60,15 +58,15 @@ impl Workload for Registration {
             50..85 => {
                 let value = worker.value();
                 let body = serde_json::json!({
-                    "Datacenter": DATACENTER, "Node": NODE, "Address": "192.0.2.1",
+                    "Datacenter": PRIMARY, "Node": NODE, "Address": "192.0.2.1",
                     "Service": {"ID": name, "Service": name, "Port": 80, "Meta": {"value": value.to_string()}},
                 });
                 let request = ("PUT", "/v1/catalog/register", &*body.to_string());
                 worker.write(&key, request, |_| Op::Write { value });
             }
             _ => {
-                let body = serde_json::json!({"Datacenter": DATACENTER, "Node": NODE, "ServiceID": name})
-                    .to_string();
+                let body =
+                    serde_json::json!({"Datacenter": PRIMARY, "Node": NODE, "ServiceID": name}).to_string();
                 worker.write(&key, ("PUT", "/v1/catalog/deregister", &body), |_| Op::Delete);
             }
         }

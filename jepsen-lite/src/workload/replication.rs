@@ -2,7 +2,7 @@
 //!
 //! A deleted object must never reappear, and all servers must converge. Each object is created once, so its number identifies it.
 
-use super::{Checked, Violation, Worker, Workload};
+use super::{Checked, PRIMARY, Violation, Worker, Workload};
 use crate::{
     cluster::{MANAGEMENT, TIMEOUT},
     history::{Call, Outcome, by_key},
@@ -15,9 +15,6 @@ use std::{collections::BTreeMap, time::Instant};
 
 /// The number of tokens, and of config entries, that the clients try to keep in existence.
 const OBJECTS: usize = 8;
-/// The primary datacenter's name. Calls are recorded under keys of the form `KIND@LOCATION`, and every write uses this name as its
-/// location.
-const PRIMARY: &str = "dc1";
 const FINAL: &str = "final";
 
 /// The cross-datacenter replication workload.
@@ -34,6 +31,7 @@ enum Kind {
 type Listing = Vec<(u64, u64)>;
 
 impl Kind {
+    /// The key under which a call is recorded. The place of every write is the primary datacenter.
     fn key(self, place: &str) -> String {
         format!("{}@{place}", if self == Self::Token { "token" } else { "entry" })
     }

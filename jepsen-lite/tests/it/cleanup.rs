@@ -66,10 +66,12 @@ fn no_workload_leaves_records_behind() -> Result<()> {
             ensure!(written.get(name) > initial.get(name), "seed {seed}: no {name} to delete in {written:?}");
         }
         delete_data(cluster)?;
-        for server in cluster.datacenter_ranges().into_iter().map(|servers| servers.start) {
+        // Workloads address the primary, so the secondary has only the key with which each of its servers was probed.
+        let secondary = initial.clone().into_iter().chain([("KVS".to_owned(), 3)]).collect();
+        for (server, expected) in [(0, initial), (setup.datacenter_size(), secondary)] {
             // Leaders register the servers, and replicate, in the background.
             wait_for("only the initial records", || {
-                (records(cluster, server).ok()? == initial).then_some(())
+                (records(cluster, server).ok()? == expected).then_some(())
             })
             .with_context(|| format!("seed {seed}, server {server}: {:?}", records(cluster, server)))?;
         }
