@@ -92,13 +92,18 @@ class Authorizer(Recorder):
         if protocol == "grpc":
             service = {"Target": {"URI": f"127.0.0.1:{self.grpc_port}", "Timeout": "8s"}, "InitialMetadata": added}
             return {"GrpcService": service, "IncludePeerCertificate": True}
-        names = {"UpstreamHeaders": "X-User", "UpstreamHeadersToAppend": "x-list", "ClientHeaders": "Content-Type", "ClientHeadersOnSuccess": "x-other"}
+        names = {
+            "UpstreamHeaders": {"SafeRegex": "X-User.*"},
+            "UpstreamHeadersToAppend": {"Exact": "X-List"},
+            "ClientHeaders": {"Exact": "Content-Type"},
+            "ClientHeadersOnSuccess": {"Exact": "x-other"},
+        }
         return {
             "HttpService": {
                 "Target": {"URI": f"127.0.0.1:{self.port}", "Timeout": "8s"},
                 "PathPrefix": "/check",
                 "AuthorizationRequest": {"AllowedHeaders": [{"Prefix": "X-S"}], "HeadersToAdd": added},
-                "AuthorizationResponse": {f"Allowed{key}": [{"Exact": name}] for key, name in names.items()},
+                "AuthorizationResponse": {f"Allowed{key}": [matcher] for key, matcher in names.items()},
             }
         }
 

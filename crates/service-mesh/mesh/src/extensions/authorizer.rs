@@ -10,6 +10,7 @@ use crate::{
     write::{
         http::http_filter,
         json::{filter, seconds, some},
+        rbac::string_match,
     },
 };
 use entries::proxy::check_regex;
@@ -112,26 +113,46 @@ pub(super) fn read(
     Ok(Change::Authorize(filter, planned, target.service))
 }
 
-/// Parses a list of matchers for header names, such as `[{Exact = "a"}, {Prefix = "x-"}]`.
+/// Validates a list of matchers for header names, and writes it for Envoy.
 fn patterns(of: &Settings, key: &str) -> Result<Json, String> {
-    if of.list(key).is_empty() {
-        return Ok(Json::Null);
+    for matcher in of.list(key) {
+        check_regex(key, Settings::of(Some(matcher.clone())).text("SafeRegex"))?;
     }
+    let patterns: Vec<Json> = names(of, key).iter().map(string_match).collect();
+    Ok(if patterns.is_empty() { Json::Null } else { json!({ "patterns": patterns }) })
+}
+
+/// Parses a list of matchers for header names, such as `[{Exact = "a"}, {Prefix = "x-"}]`.
+///
+/// Both proxies match lower-case names, so a matcher with capitals ignores case. If `X-User` matched nothing, a client's header would
+/// take the place of the authorizer's.
+fn names(of: &Settings, key: &str) -> Vec<Text> {
     let one = |value: &Json| {
         let args = Settings::of(Some(value.clone()));
-        check_regex(key, args.text("SafeRegex"))?;
-        let texts = ["Exact", "Prefix", "Suffix", "Contains"].iter().find(|how| !args.text(how).is_empty());
-        let mut out = match texts {
-            Some(how) => json!({ how.to_lowercase(): args.text(how) }),
-            None => json!({ "safe_regex": { "regex": args.text("SafeRegex") } }),
+        let text = |how, matcher: fn(types::Str, bool) -> Text| {
+            let text = Some(args.text(how)).filter(|text| !text.is_empty())?;
+            Some(matcher(text.into(), args.flag("IgnoreCase") || text.contains(char::is_uppercase)))
         };
-        // Envoy matches lower-case names. If `X-User` matched nothing, a client's header would take the place of the authorizer's.
-        if texts.is_some_and(|how| args.flag("IgnoreCase") || args.text(how).contains(char::is_uppercase)) {
-            out["ignore_case"] = true.into();
-        }
-        Ok(out)
+        text("Exact", Text::Exact)
+            .or_else(|| text("Prefix", Text::Prefix))
+            .or_else(|| text("Suffix", Text::Suffix))
+            .or_else(|| text("Contains", Text::Contains))
+            .unwrap_or_else(|| Text::Regex(in_any_case(args.text("SafeRegex")).as_str().into()))
     };
-    Ok(json!({ "patterns": of.list(key).iter().map(one).collect::<Result<Json, String>>()? }))
+    of.list(key).iter().map(one).collect()
+}
+
+/// Extends an expression with capitals to the names that it matches if case is ignored.
+fn in_any_case(regex: &str) -> String {
+    if !regex.contains(char::is_uppercase) {
+        return regex.to_owned();
+    }
+    // The original stays as an alternative, because `[^A-Z]` matches no letter once case is ignored.
+    let either = format!("(?:{regex})|(?i:{regex})");
+    // Not every RE2 accepts a group's name twice, and `\Q` without `\E` would quote the closing parenthesis.
+    let is_repeatable =
+        !regex.contains('<') && pattern::check(&either, &mut pattern::Budget::default()).is_ok();
+    if is_repeatable { either } else { format!("(?i){regex}") }
 }
 
 /// The authorizer's `PathPrefix`, with the leading slash that Envoy requires.
@@ -239,20 +260,6 @@ impl Planned {
 fn headers(of: &Settings, key: &str) -> Vec<(types::Str, types::Str)> {
     let each = of.list(key).iter().map(|pair| Settings::of(Some(pair.clone())));
     each.map(|pair| (pair.text("Key").into(), envoy::format::escape(pair.text("Value")).into())).collect()
-}
-
-/// Parses header name matchers. They always ignore case, because a missed match would let a client-supplied header through.
-fn names(of: &Settings, key: &str) -> Vec<Text> {
-    let one = |value: &Json| {
-        let args = Settings::of(Some(value.clone()));
-        let text = |how| Some(args.text(how)).filter(|text| !text.is_empty()).map(Into::into);
-        (text("Exact").map(|text| Text::Exact(text, true)))
-            .or_else(|| text("Prefix").map(|text| Text::Prefix(text, true)))
-            .or_else(|| text("Suffix").map(|text| Text::Suffix(text, true)))
-            .or_else(|| text("Contains").map(|text| Text::Contains(text, true)))
-            .unwrap_or_else(|| Text::Regex(args.text("SafeRegex").into()))
-    };
-    of.list(key).iter().map(one).collect()
 }
 
 #[cfg(test)]

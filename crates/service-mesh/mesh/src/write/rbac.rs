@@ -229,7 +229,7 @@ fn first_hop(services: &Services) -> Condition {
     Condition::matcher(forwarded_for(&id(services), "(?:,.*)?"))
 }
 
-pub(super) fn string_match(text: &Text) -> Json {
+pub(crate) fn string_match(text: &Text) -> Json {
     let (how, text, ignore_case) = match text {
         Text::Exact(text, ignore_case) => ("exact", text, ignore_case),
         Text::Prefix(text, ignore_case) => ("prefix", text, ignore_case),

@@ -78,11 +78,11 @@ fn each_list_of_headers_reaches_both_proxies() {
     } }));
     let expected = HttpAuthorizer {
         path_prefix: "".into(),
-        to_authorizer: vec![Text::Exact("a".into(), true), Text::Prefix("b".into(), true)],
+        to_authorizer: vec![Text::Exact("a".into(), false), Text::Prefix("b".into(), true)],
         to_upstream: vec![Text::Suffix("-C".into(), true)],
-        appended_to_upstream: vec![Text::Contains("d".into(), true)],
+        appended_to_upstream: vec![Text::Contains("d".into(), false)],
         to_allowed_client: vec![Text::Regex("e+".into())],
-        to_denied_client: vec![Text::Exact("f".into(), true)],
+        to_denied_client: vec![Text::Exact("f".into(), false)],
     };
     assert_eq!(planned.protocol, AuthorizerProtocol::Http(expected));
     assert_eq!(planned.headers, [("x-key".into(), "1".into())]);
@@ -98,6 +98,35 @@ fn each_list_of_headers_reaches_both_proxies() {
         "allowed_client_headers": { "patterns": [{ "exact": "f" }] },
     });
     assert_eq!(service["authorization_response"], response);
+}
+
+#[test]
+fn a_header_name_matches_in_whatever_case_it_is_written() {
+    for (how, text) in [
+        ("Exact", "X-User"),
+        ("Prefix", "X-U"),
+        ("Suffix", "User"),
+        ("Contains", "-U"),
+        ("SafeRegex", "x-user"),
+        ("SafeRegex", "X-User.*"),
+        ("SafeRegex", "Cookie|X-U[^-]+"),
+        ("SafeRegex", "x-u[^A-Z]+"),
+        ("SafeRegex", "(?P<name>X-User)"),
+        ("SafeRegex", r"\QX-User"),
+    ] {
+        let response = json!({ "AllowedUpstreamHeaders": [{ how: text }] });
+        let (planned, envoy) =
+            translated(json!({ "HttpService": { "Target": local(), "AuthorizationResponse": response } }));
+        let AuthorizerProtocol::Http(http) = planned.protocol else { panic!("{planned:?}") };
+        let [matcher] = &http.to_upstream[..] else { panic!("{http:?}") };
+        assert_eq!(
+            [matcher.matches("x-user"), matcher.matches("x-other")],
+            [Some(true), Some(false)],
+            "{text}"
+        );
+        let listed = &envoy["http_service"]["authorization_response"]["allowed_upstream_headers"];
+        assert_eq!(listed["patterns"], json!([string_match(matcher)]));
+    }
 }
 
 #[test]
