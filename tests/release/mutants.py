@@ -37,7 +37,9 @@ def run(packages: list[str], session: Session) -> str:
     resumes = bool(os.environ.get("PRAETOR_MUTANTS_RESUME"))
     if resumes:
         last = json.loads(record.read_text()) if record.exists() else None
-        if not last or "seed" not in last or not set(listed(session, chosen)) <= set(last["mutants"]):
+        if not last or "seed" not in last:
+            raise Failure("there is no run to resume. Unset PRAETOR_MUTANTS_RESUME to start again")
+        if not set(listed(session, chosen)) <= set(last["mutants"]):
             raise Failure("the last run has not tested this code. Unset PRAETOR_MUTANTS_RESUME to start again")
         if last["seed"] != session.seed:
             raise Failure(f"set PRAETOR_SEED={last['seed']} to resume the last run")

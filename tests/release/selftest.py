@@ -53,11 +53,13 @@ class Mutants(unittest.TestCase):
                 self.assertEqual(soak.call_args.kwargs["PRAETOR_MUTANTS"], "--package=acl" + " --iterate" * bool(resume))
                 return session
 
-            self.assertRaises(pages.Failure, attempt, ["a"], "1")
+            self.assertRaisesRegex(pages.Failure, "no run to resume", attempt, ["a"], "1")
             attempt(["a", "excused"], "", earlier=3600)
             self.assertRaises(pages.Failure, attempt, ["a", "changed"], "1")
             self.assertRaisesRegex(pages.Failure, "PRAETOR_SEED=7", attempt, ["a"], "1", seed=8)
             self.assertGreaterEqual(attempt(["a"], "1").seconds, 3600)
+            Path(name, "mutants-acl/mutants.out/release.json").write_text('{"mutants": ["a"], "seconds": 1}')
+            self.assertRaisesRegex(pages.Failure, "no run to resume", attempt, ["a"], "1")
 
     def test_a_listing_that_fails_ends_only_its_part(self) -> None:
         with mock.patch("subprocess.run", return_value=mock.Mock(returncode=101)):
