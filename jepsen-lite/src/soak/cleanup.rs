@@ -35,6 +35,10 @@ pub fn delete_data(cluster: &Cluster) -> Result<()> {
 fn list(client: &mut Client, path: &str, field: &str) -> Result<Vec<String>> {
     let read = client.send("GET", &format!("/v1/{path}?token={MANAGEMENT}"), "").read();
     let (rows, _) = read.map_err(|e| anyhow!("{path}: {e}"))?;
+    names(rows, path, field)
+}
+
+fn names(rows: Option<Value>, path: &str, field: &str) -> Result<Vec<String>> {
     let Some(Value::Array(rows)) = rows else { bail!("{path} is not a list") };
     let name = |row: &Value| row[field].as_str().map(str::to_owned);
     rows.iter().map(name).collect::<Option<_>>().with_context(|| format!("a row of {path} has no {field}"))
@@ -44,5 +48,20 @@ fn write(client: &mut Client, method: &str, path_and_query: &str, body: &str) ->
     match client.send(method, &format!("/v1/{path_and_query}&token={MANAGEMENT}"), body).done() {
         Done::Yes(_) => Ok(()),
         failed => bail!("{method} {path_and_query}: {failed:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_that_is_not_a_list_of_names_is_an_error() {
+        let read = |rows| names(rows, "nodes", "Node").map_err(|error| error.to_string());
+        assert_eq!(read(Some(json!([{ "Node": "a" }]))), Ok(vec!["a".to_owned()]));
+        for rows in [None, Some(json!({}))] {
+            assert_eq!(read(rows), Err("nodes is not a list".to_owned()));
+        }
+        assert_eq!(read(Some(json!([{ "Node": "a" }, {}]))), Err("a row of nodes has no Node".to_owned()));
     }
 }
