@@ -1,6 +1,7 @@
 """The long tests. Each fails, or returns what its row of `testing.md` says."""
 
 import functools
+import itertools
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -12,6 +13,8 @@ from pages import ROOT, Failure, table, write_block
 from session import PLAIN, Session, find
 
 FUZZ_SECONDS = 120
+# The parts of an agent refer to each other, so only the end of its process frees them: about 17 MiB for each seed.
+SEEDS_PER_PROCESS = 200
 
 
 def seeds(session: Session, count: int) -> str:
@@ -22,8 +25,10 @@ def seeds(session: Session, count: int) -> str:
 def sweep(session: Session, count: int, *tests: str) -> str:
     """Runs simulations of whole agents in an optimised build that keeps Raft's assertions."""
     profile = ("--profile", "profiling", "--config", "profile.profiling.package.openraft.debug-assertions=true")
-    output = session.run("cargo", "test", *profile, "--package", "praetor", "--test", "sim", "--", *tests, PRAETOR_SIM_SEEDS=str(count), **PLAIN)
-    find(r"^test result: ok\. [1-9]", output)
+    for test, done in itertools.product(tests, range(0, count, SEEDS_PER_PROCESS)):
+        batch = {"PRAETOR_SIM_FIRST_SEED": str(session.seed + done), "PRAETOR_SIM_SEEDS": str(min(SEEDS_PER_PROCESS, count - done))}
+        output = session.run("cargo", "test", *profile, "--package", "praetor", "--test", "sim", "--", test, **batch, **PLAIN)
+        find(r"^test result: ok\. [1-9]", output)
     return seeds(session, count)
 
 

@@ -66,6 +66,14 @@ class Mutants(unittest.TestCase):
             self.assertRaises(pages.Failure, mutants.listed, Session(pages.ROOT, pages.ROOT, 7, pages.ROOT), [])
 
 
+class Sweeps(unittest.TestCase):
+    def test_the_batches_run_each_seed_once(self) -> None:
+        session = mock.Mock(seed=7, **{"run.return_value": "test result: ok. 1 passed"})
+        checks.sweep(session, 450, "a", "b")
+        batches = [(call.args[-1], int(call.kwargs["PRAETOR_SIM_FIRST_SEED"]), int(call.kwargs["PRAETOR_SIM_SEEDS"])) for call in session.run.mock_calls]
+        self.assertEqual(batches, [(test, *batch) for test in "ab" for batch in ((7, 200), (207, 200), (407, 50))])
+
+
 class Pages(unittest.TestCase):
     def test_each_test_has_a_row_and_each_row_a_test(self) -> None:
         page = pages.TESTING.read_text()
