@@ -282,7 +282,8 @@ impl Application {
         let (end, mut seen) = (Instant::now() + Duration::from_secs(3), 0);
         while Instant::now() < end {
             let Ok(answer) = agent.streams().query(query.clone(), options.clone()).await else { return };
-            if answer.meta.last_contact >= Duration::from_secs(1) || !answer.meta.known_leader {
+            let hears_leader = answer.meta.known_leader && answer.meta.last_contact < Duration::from_secs(1);
+            if !hears_leader || !self.world.is_running(agent) {
                 return;
             }
             if answer.meta.index < seen {

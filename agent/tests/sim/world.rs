@@ -121,6 +121,11 @@ impl World {
         self.host(at, |host| host.agent.clone())
     }
 
+    /// Whether an agent's host still runs it. The object of a crashed agent still answers calls, which no real process does.
+    pub fn is_running(&self, agent: &Agent) -> bool {
+        self.hosts.lock().iter().any(|host| host.agent.as_deref().is_some_and(|own| std::ptr::eq(own, agent)))
+    }
+
     pub fn raft(&self, at: usize) -> Option<RaftHandle> {
         self.agent(at)?.raft().cloned()
     }
