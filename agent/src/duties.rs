@@ -16,9 +16,10 @@ fn reaches_gossip(base: &Base) -> Box<leader::ReachesGossip> {
     Box::new(move |addr| {
         let net = net.clone();
         Box::pin(async move {
-            // Gossip over UDP goes on without descriptors.
-            let error = net.connect(source, addr, GOSSIP_PROBE_TIMEOUT).await.err();
-            error.is_none_or(|error| platform::process::is_out_of_descriptors(&error))
+            match net.connect(source, addr, GOSSIP_PROBE_TIMEOUT).await {
+                Err(error) if platform::process::is_out_of_descriptors(&error) => None,
+                connected => Some(connected.is_ok()),
+            }
         })
     })
 }

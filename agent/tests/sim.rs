@@ -194,7 +194,7 @@ fn missed_changes_of_health_are_written_within_seconds() {
 
 #[test]
 fn health_stays_true_among_all_faults() {
-    sweep(HEALTH, &[]);
+    sweep(HEALTH, &[234_633_625, 234_633_656]);
 }
 
 #[test]

@@ -23,7 +23,10 @@ use crate::{
 };
 use rpc::{Reader, Readiness, Writer};
 use runtime::WallClock;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 use telemetry::Counter;
 use tokio::time::Instant;
 use types::{
@@ -61,6 +64,8 @@ pub(crate) struct Duties<'a, R> {
     pub reaches_gossip: &'a ReachesGossip,
     pub isolation: &'a mut Isolation,
     pub isolations: &'a Counter,
+    /// The gossip addresses of the members that this server listed as failed before it led.
+    pub failed_before: BTreeSet<SocketAddr>,
     pub membership: &'a dyn Membership,
     pub clock: &'a dyn WallClock,
     pub deletion_clock: &'a mut DeletionClock,
@@ -76,7 +81,7 @@ pub(crate) struct Duties<'a, R> {
     /// Catalog nodes that have a `serfHealth` check but no gossip member.
     pub orphans: Orphans,
     pub awaited: &'a Awaited,
-    /// Nodes whose last write was refused, as by a disk that hung for a moment.
+    /// Nodes whose last write was refused, as by a disk that hung for a moment, or whose failure is in doubt.
     pub refused: reconcile::Nodes,
     pub index_ages: &'a tombstones::IndexAges,
     pub started: Instant,

@@ -11,7 +11,7 @@ use types::member::{Member, MemberStatus};
 /// After this long, a leader that still lists most members as alive trusts its list. Only its connections to the servers are then blocked.
 const DOUBT_MAX: Duration = Duration::from_secs(60);
 /// How long the list gets to recover, once the leader reaches the servers again.
-const SETTLE: Duration = Duration::from_secs(10);
+pub(crate) const SETTLE: Duration = Duration::from_secs(10);
 /// The least time between two handovers of one server. All servers may be cut off.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(120);
 

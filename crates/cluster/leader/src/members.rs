@@ -23,6 +23,11 @@ pub trait Members: Send + Sync + 'static {
     fn is_complete(&self, _partition: &Tenancy) -> bool {
         true
     }
+
+    /// How many of this server's gossip probes have been answered over UDP.
+    fn answered_probes(&self) -> u64 {
+        0
+    }
 }
 
 impl<F: Fn() -> Arc<Vec<Member>> + Send + Sync + 'static> Members for F {
@@ -31,8 +36,8 @@ impl<F: Fn() -> Arc<Vec<Member>> + Send + Sync + 'static> Members for F {
     }
 }
 
-/// Finds out whether this server reaches a gossip port.
-pub type ReachesGossip = dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send + Sync;
+/// Finds out whether this server reaches a gossip port. Returns `None` if it has no file descriptor to try with.
+pub type ReachesGossip = dyn Fn(SocketAddr) -> BoxFuture<'static, Option<bool>> + Send + Sync;
 
 /// A hint that something changed in the pool. Losing one is harmless: the periodic pass finds what was missed.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -51,7 +51,7 @@ impl<R> Duties<'_, R> {
         self.autopilot().await
     }
 
-    /// Tries the nodes again whose writes were refused.
+    /// Tries the nodes again whose writes were refused or held.
     pub(crate) async fn reconcile_refused(&mut self) -> Result<(), Halt> {
         self.reconcile(self.refused.clone()).await
     }
@@ -90,6 +90,12 @@ impl<R> Duties<'_, R> {
             let marks_failure = |(name, _): &(Str, Command)| !claims.is_alive(name) && !claims.has_left(name);
             if writes.iter().any(marks_failure) && !self.trusts_failures().await? {
                 writes.retain(|write| !marks_failure(write));
+            }
+            let failing = writes.iter().filter(|write| marks_failure(write)).map(|(name, _)| name.clone());
+            let doubted = self.doubted(&pool, failing.collect()).await;
+            writes.retain(|(name, _)| !doubted.contains(name));
+            for later in doubted.iter().filter_map(|name| nodes.remove_entry(name)) {
+                self.refused.entry(owner.clone()).or_default().extend([later]);
             }
             // Bad news goes first, because many new nodes may be waiting for space.
             writes.sort_by_cached_key(|(name, _)| claims.is_alive(name));

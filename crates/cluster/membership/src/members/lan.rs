@@ -257,6 +257,10 @@ impl leader::Members for Members {
         self.0.forgotten.lock().iter().cloned().collect()
     }
 
+    fn answered_probes(&self) -> u64 {
+        self.pool().counters().probes_udp
+    }
+
     fn is_complete(&self, partition: &Tenancy) -> bool {
         if partition.is_default() {
             return true;
