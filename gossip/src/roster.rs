@@ -52,6 +52,8 @@ pub(crate) struct Node {
     forced_version: u32,
     /// Whether this instance of the member is excluded because it belongs to another cluster.
     pub(crate) excluded: bool,
+    /// The local member declared it failed, and has not heard that from any other.
+    pub(crate) unconfirmed: bool,
     /// When the member last went up or down.
     pub(crate) since: Stamp,
 }
@@ -74,6 +76,7 @@ impl Node {
             forced: false,
             forced_version: 0,
             excluded: false,
+            unconfirmed: false,
             since: Stamp::of(since),
         }
     }
@@ -282,6 +285,7 @@ impl Roster {
         self.change(&id.key(), |node| {
             if !node.active {
                 (node.active, node.left, node.since) = (true, false, Stamp::of(now));
+                node.unconfirmed = false;
             }
         });
         self.update_record(&id.key());
@@ -399,6 +403,16 @@ impl Roster {
         if self.nodes.len() < NODES_MAX && self.nodes.get(&id.key()).is_none() {
             self.nodes.insert(Node::new(id, left, since));
             self.update_record(&id.key());
+        }
+    }
+
+    /// Records whether anybody else has seen the failure of `id`.
+    pub(crate) fn set_confirmed(&mut self, id: &NodeId, is_confirmed: bool) {
+        // Tables can share memory, which a mutable borrow ends.
+        if self.run(id).is_some_and(|n| !n.active && n.unconfirmed == is_confirmed)
+            && let Some(node) = self.nodes.get_mut(&id.key())
+        {
+            node.unconfirmed = !is_confirmed;
         }
     }
 

@@ -25,10 +25,17 @@ def seeds(session: Session, count: int) -> str:
 def sweep(session: Session, count: int, *tests: str) -> str:
     """Runs simulations of whole agents in an optimised build that keeps Raft's assertions."""
     profile = ("--profile", "profiling", "--config", "profile.profiling.package.openraft.debug-assertions=true")
+    command = ("cargo", "test", *profile, "--package", "praetor", "--test", "sim")
+    session.run(*command, "--no-run", **PLAIN)
+    failed = []
     for test, done in itertools.product(tests, range(0, count, SEEDS_PER_PROCESS)):
         batch = {"PRAETOR_SIM_FIRST_SEED": str(session.seed + done), "PRAETOR_SIM_SEEDS": str(min(SEEDS_PER_PROCESS, count - done))}
-        output = session.run("cargo", "test", *profile, "--package", "praetor", "--test", "sim", "--", test, **batch, **PLAIN)
-        find(r"^test result: ok\. [1-9]", output)
+        try:
+            find(r"^test result: ok\. [1-9]", session.run(*command, "--", test, **batch, **PLAIN))
+        except Failure:
+            failed.append(f"{test} from seed {session.seed + done}")
+    if failed:
+        raise Failure(f"these batches failed: {', '.join(failed)}; see {session.log}")
     return seeds(session, count)
 
 

@@ -23,6 +23,7 @@ use types::{
     PeerName, Str, Tenancy,
     command::Command,
     definition::{CheckDefinition, ServiceDefinition},
+    member::{Member, MemberStatus},
     query::{Query, QueryResult, ServiceLookup},
     record::{SERF_HEALTH, Session, status},
 };
@@ -51,6 +52,10 @@ enum Incident {
     FollowerWithoutGossip,
     /// The backup has none of the instances, and no lock.
     Restore,
+    /// Only what the leader receives is dropped, and it cannot test that by connecting.
+    LeaderWithoutGossipOrDescriptors,
+    /// A follower without gossip lists a client as failed, and begins to lead as its port opens.
+    FollowerReturnsAsLeader,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,13 +66,15 @@ pub enum Failure {
     Maintenance,
 }
 
-const INCIDENTS: [Incident; 6] = [
+const INCIDENTS: [Incident; 8] = [
     Incident::FullDisks,
     Incident::Reloads,
     Incident::LeaderWithoutGossip,
     Incident::LeaderWithoutOutgoingGossip,
     Incident::FollowerWithoutGossip,
     Incident::Restore,
+    Incident::LeaderWithoutGossipOrDescriptors,
+    Incident::FollowerReturnsAsLeader,
 ];
 const OTHER_FAILURES: [Failure; 3] = [Failure::FailingCheck, Failure::Silence, Failure::Maintenance];
 
@@ -131,8 +138,23 @@ pub fn take_lock(world: &World, node: &str) -> Command {
     Command::Batch(vec![Command::SessionCreate(Box::new(session)), lock(node, &id)])
 }
 
+/// Keeps the `clients` healthy until the server `at` lists one of them as failed.
+async fn await_false_failure(world: &World, at: usize, clients: &[usize]) {
+    let (server, begun) = (world.agent(at).expect("it runs"), Instant::now());
+    let is_failed_client =
+        |member: &Member| member.status == MemberStatus::Failed && member.server().is_none();
+    while !server.gossip().members().iter().any(is_failed_client) {
+        assert!(begun.elapsed() < DURATION, "a member without gossip declares the others failed");
+        for &client in clients {
+            report(world, client, status::PASSING).await;
+        }
+        sleep(STEP).await;
+    }
+}
+
 async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Store) {
     let (leading, servers) = (leader(world), world.servers(PRIMARY));
+    let follower = *servers.iter().find(|at| **at != leading).expect("a follower");
     let block_gossip = |at: usize, is_mutual: bool| {
         for other in world.all().into_iter().filter(|other| *other != at) {
             world.net.block_gossip(world.ip(at), world.ip(other));
@@ -158,8 +180,24 @@ async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Sto
         Incident::Reloads => {}
         Incident::LeaderWithoutGossip => block_gossip(leading, true),
         Incident::LeaderWithoutOutgoingGossip => block_gossip(leading, false),
-        Incident::FollowerWithoutGossip => {
-            block_gossip(servers.into_iter().find(|at| *at != leading).expect("a follower"), true);
+        Incident::FollowerWithoutGossip => block_gossip(follower, true),
+        Incident::LeaderWithoutGossipOrDescriptors => {
+            for other in world.all().into_iter().filter(|other| *other != leading) {
+                world.net.block_gossip(world.ip(other), world.ip(leading));
+            }
+            world.net.exhaust(world.ip(leading), true);
+        }
+        Incident::FollowerReturnsAsLeader => {
+            block_gossip(follower, true);
+            await_false_failure(world, follower, clients).await;
+            world.net.open_ports();
+            let successor = Some(world.host(follower, |host| host.id));
+            world
+                .leader(PRIMARY)
+                .expect("it is healed")
+                .transfer_leader(successor)
+                .await
+                .expect("a transfer");
         }
         Incident::Restore => restore_from(world, &world.leader(PRIMARY).expect("it is healed"), backup).await,
     }
@@ -167,8 +205,8 @@ async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Sto
 
 /// Causes the incident and the failure that `seed` selects, and checks both invariants until the incident ends.
 pub async fn during_incident(world: &Arc<World>, seed: u64, rng: &mut impl RngExt) {
-    // Twelve consecutive seeds pair each incident with a death, and with one other failure.
-    let (round, position) = ((seed / 6) as usize, (seed % 6) as usize);
+    // Sixteen consecutive seeds pair each incident with a death, and with one other failure.
+    let (round, position) = (seed as usize / INCIDENTS.len(), seed as usize % INCIDENTS.len());
     let incident = INCIDENTS[position];
     let failure = if round % 2 == 0 { Failure::Death } else { OTHER_FAILURES[(round / 2 + position) % 3] };
     for n in 3..=rng.random_range(3..6) {

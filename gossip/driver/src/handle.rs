@@ -378,6 +378,10 @@ impl GossipHandle {
     pub fn stats(&self) -> Vec<(&'static str, String)> {
         self.driver.stats()
     }
+    /// See [`Core::challenge_failure`].
+    pub fn challenge_failure(&self, member: &Member) -> bool {
+        self.driver.with_core(|core, _| core.challenge_failure(&member.name, member.addr))
+    }
     /// Counts since start, for telemetry.
     pub fn counters(&self) -> Counters {
         self.driver.counters()

@@ -4,7 +4,8 @@ use super::{Core, Leave};
 use crate::{NodeId, packet::Item, packet::Packet, suspicion::Suspicion};
 use foca::{Identity as _, Incarnation, Member, State};
 use rand::RngExt as _;
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
+use types::member::MemberStatus;
 
 /// With more suspects than this, suspicion confirmations are not gossiped: they would arrive too late, and double the traffic.
 const CONFIRMED_SUSPECTS_MAX: usize = 256;
@@ -39,6 +40,9 @@ impl Core {
             (Some((.., held)), State::Suspect) => incarnation >= held,
             (Some((.., held)), State::Alive) => incarnation > held,
         };
+        if state == State::Down {
+            self.roster.set_confirmed(&id, true);
+        }
         if !is_new {
             return;
         }
@@ -162,6 +166,7 @@ impl Core {
                 // A member that was cut off must not return with verdicts that nobody else has confirmed.
                 let is_confirmed = !self.is_unconfirmed(&id);
                 self.update(now, &Member::new(id, incarnation, State::Down), is_confirmed);
+                self.roster.set_confirmed(&id, is_confirmed);
                 self.send_message(id, foca::Message::TurnUndead);
             } else if let Some(suspicion) = self.suspicions.get_mut(&id) {
                 let silent = suspicion.ping_deadline.take_if(|at| *at <= now).is_some();
@@ -192,6 +197,19 @@ impl Core {
     fn is_unconfirmed(&self, id: &NodeId) -> bool {
         self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX
             && self.suspicions.get(id).is_some_and(|s| s.has_sole_accuser(&self.id()))
+    }
+
+    /// Returns whether the failure of the member `name` at `addr` is in doubt: no other member has confirmed it, or it has been refuted
+    /// since the caller read the member list. A member with an unconfirmed failure is told of it, so that it rejoins if it is alive.
+    pub fn challenge_failure(&mut self, name: &str, addr: SocketAddr) -> bool {
+        let Some(record) = self.roster.by_name(name).filter(|r| r.id().addr() == addr) else { return false };
+        let (id, status) = (record.id(), record.status);
+        let is_unconfirmed =
+            status == MemberStatus::Failed && self.roster.run(&id).is_some_and(|node| node.unconfirmed);
+        if is_unconfirmed {
+            self.send(addr, &Packet::Dead { dst: id });
+        }
+        is_unconfirmed || status == MemberStatus::Alive
     }
 
     /// Handles a suspicion of this member. foca refutes the suspicion unless it names an outdated incarnation.
@@ -238,7 +256,7 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Output;
+    use crate::{Output, meta::Meta};
 
     fn id(n: u16) -> NodeId {
         NodeId::new(([10, 0, 0, 2], 1 + n).into(), &types::Str::from(format!("m{n}")), 1)
@@ -287,6 +305,41 @@ mod tests {
             assert!(!core.is_active(&id(0)));
             assert_eq!(core.backlog(), (0, is_confirmed.into()));
         }
+    }
+
+    /// Whether the failure of the first member is in doubt, and how many packets go to it.
+    fn challenge(core: &mut Core) -> (bool, usize) {
+        core.outputs.clear();
+        let is_in_doubt = core.challenge_failure("m0", id(0).addr());
+        let outputs = std::iter::from_fn(|| core.poll_output());
+        (is_in_doubt, outputs.filter(|o| matches!(o, Output::Send { to, .. } if *to == id(0).addr())).count())
+    }
+
+    fn failed_by(accuser: impl Fn(&Core) -> NodeId) -> Core {
+        let mut core = suspecting(1);
+        core.roster.learn(Meta::new(id(0), 1, false, "m0".into(), &[].into()).unwrap());
+        core.confirm(id(0), 0, accuser(&core));
+        core.check_suspicions(Duration::from_secs(60), false);
+        core
+    }
+
+    #[test]
+    fn a_failure_is_in_doubt_until_another_member_reports_it() {
+        assert_eq!(challenge(&mut failed_by(|_| id(1))), (false, 0));
+        let mut core = failed_by(Core::id);
+        assert_eq!(challenge(&mut core), (true, 1));
+        assert!(!core.challenge_failure("m0", id(1).addr()), "a namesake in another pool");
+        core.update(Duration::from_secs(61), &Member::new(id(0), 0, State::Down), true);
+        assert_eq!(challenge(&mut core), (false, 0));
+    }
+
+    #[test]
+    fn a_refuted_failure_is_in_doubt_and_the_next_one_is_judged_anew() {
+        let (mut core, again) = (failed_by(Core::id), id(0).with_bump(2));
+        core.update(Duration::from_secs(61), &Member::new(again, 0, State::Alive), true);
+        assert_eq!(challenge(&mut core), (true, 0));
+        core.update(Duration::from_secs(62), &Member::new(again, 0, State::Down), true);
+        assert_eq!(challenge(&mut core), (false, 0));
     }
 
     #[test]

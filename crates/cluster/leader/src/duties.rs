@@ -23,10 +23,7 @@ use crate::{
 };
 use rpc::{Reader, Readiness, Writer};
 use runtime::WallClock;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use telemetry::Counter;
 use tokio::time::Instant;
 use types::{
@@ -64,8 +61,6 @@ pub(crate) struct Duties<'a, R> {
     pub reaches_gossip: &'a ReachesGossip,
     pub isolation: &'a mut Isolation,
     pub isolations: &'a Counter,
-    /// The gossip addresses of the members that this server listed as failed before it led.
-    pub failed_before: BTreeSet<SocketAddr>,
     pub membership: &'a dyn Membership,
     pub clock: &'a dyn WallClock,
     pub deletion_clock: &'a mut DeletionClock,

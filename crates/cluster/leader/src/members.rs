@@ -24,15 +24,17 @@ pub trait Members: Send + Sync + 'static {
         true
     }
 
-    /// How many of this server's gossip probes have been answered over UDP.
-    fn answered_probes(&self) -> u64 {
-        0
-    }
+    /// Whether the failure of `member` is in doubt, because only this server has seen it. The member is then asked to refute it.
+    fn challenge_failure(&self, member: &Member) -> bool;
 }
 
 impl<F: Fn() -> Arc<Vec<Member>> + Send + Sync + 'static> Members for F {
     fn members(&self) -> Arc<Vec<Member>> {
         self()
+    }
+
+    fn challenge_failure(&self, _member: &Member) -> bool {
+        false
     }
 }
 

@@ -31,7 +31,6 @@ use tokio::{
     sync::{mpsc, watch},
     time::{Instant, MissedTickBehavior, interval, sleep},
 };
-use types::member::{Member, MemberStatus};
 
 /// Delay before a failed pass is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -118,7 +117,6 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
                 isolation.begin_term();
             }
             let awaited = Awaited::new(config.unknown_node_grace_period);
-            let failed = |member: &Member| (member.status == MemberStatus::Failed).then_some(member.addr);
             let mut duties = Duties {
                 config: &config,
                 submit: submit.as_ref(),
@@ -127,7 +125,6 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
                 reaches_gossip: &*reaches_gossip,
                 isolation: &mut isolation,
                 isolations: &isolations,
-                failed_before: members.members().iter().filter_map(failed).collect(),
                 membership: membership.as_ref(),
                 clock: clock.as_ref(),
                 deletion_clock: &mut deletion_clock,

@@ -6,7 +6,6 @@ use rand::Rng;
 use types::{
     RequestError,
     command::Command,
-    member::{Member, MemberStatus},
     names::fold,
     query::{Query, QueryResult},
 };
@@ -51,9 +50,7 @@ impl<R: Rng> Duties<'_, R> {
         }
         self.bootstrap_entries().await?;
         let mut servers = Nodes::new();
-        // A failure can take time to check, so it waits for the first full pass.
-        let is_due = |m: &&Member| m.server().is_some() && m.status != MemberStatus::Failed;
-        for member in self.members.members().iter().filter(is_due) {
+        for member in self.members.members().iter().filter(|m| m.server().is_some()) {
             servers.entry(member.tenancy()).or_default().insert(fold(&member.name), Gone::Unknown);
         }
         self.reconcile(servers).await?;

@@ -2,12 +2,16 @@
 
 use super::{Duties, Halt};
 use crate::{
-    isolation::{SETTLE, Verdict, Witness, witnesses},
-    membership::MembershipError,
+    claims::Gone,
+    isolation::{Verdict, Witness, witnesses},
+    membership::{MembershipError, RaftServer},
 };
-use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use std::{collections::BTreeSet, time::Duration};
-use tokio::time::{Instant, sleep, timeout};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::Instant;
 use types::{
     Str, Tenancy,
     member::{Member, MemberStatus},
@@ -16,18 +20,47 @@ use types::{
 
 /// A server that has answered Raft within this time is a witness.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
-/// How long a leader without file descriptors waits for the answer to any gossip probe, and how often it looks.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-const ANSWER_INTERVAL: Duration = Duration::from_millis(100);
-/// How many failed members a new leader connects to at once, and how long it waits for them.
-const RECHECKS_MAX: usize = 128;
-const RECHECK_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl<R> Duties<'_, R> {
-    /// Whether the failures in the member list are real. The leader asks now, because it may list clients as failed before any server.
-    pub(super) async fn trusts_failures(&mut self) -> Result<bool, Halt> {
-        let (members, own) = (self.members.of_partition(&Tenancy::default()), self.membership.own_id());
-        let mut servers = self.membership.servers();
+    /// Returns those of the `failing` nodes that must not be marked yet. The ones in doubt are reconciled again soon.
+    pub(super) async fn hold_failures(
+        &mut self,
+        owner: &Tenancy,
+        pool: &[Member],
+        examined: &BTreeMap<Str, Gone>,
+        failing: BTreeSet<Str>,
+    ) -> Result<BTreeSet<Str>, Halt> {
+        let mut unconfirmed = BTreeSet::new();
+        let has_witnesses = || !self.witnesses(&self.answering_servers()).is_empty();
+        if !failing.is_empty() && !faults::on(faults::Fault::IsolatedLeaderFailsAll) && has_witnesses() {
+            let failed = pool.iter().filter(|m| m.status == MemberStatus::Failed && m.tenancy() == *owner);
+            let doubted =
+                failed.filter(|m| failing.contains(&fold(&m.name)) && self.members.challenge_failure(m));
+            unconfirmed.extend(doubted.map(|member| fold(&member.name)));
+        }
+        let new = self.isolation.doubt(owner, examined.keys(), &unconfirmed, Instant::now());
+        if let Some(member) = new.first() {
+            tracing::info!(
+                %member, count = new.len(), partition = owner.partition(),
+                "no other member has confirmed the failure, waiting before marking it"
+            );
+        }
+        // A leader that holds failures tests its link in `release_failures`.
+        let is_trusted =
+            failing.is_empty() || (!self.isolation.is_holding() && self.trusts_failures().await?);
+        if is_trusted {
+            let now = Instant::now();
+            unconfirmed.retain(|name| self.isolation.awaits_refutation(owner, name, now));
+        }
+        for (name, gone) in unconfirmed.iter().filter_map(|name| examined.get_key_value(name)) {
+            self.refused.entry(owner.clone()).or_default().insert(name.clone(), gone.clone());
+        }
+        Ok(if is_trusted { unconfirmed } else { failing })
+    }
+
+    /// The other servers that have answered Raft a moment ago.
+    fn answering_servers(&self) -> Vec<RaftServer> {
+        let (mut servers, own) = (self.membership.servers(), self.membership.own_id());
         servers.retain(|server| {
             server.id != own
                 && self
@@ -35,7 +68,18 @@ impl<R> Duties<'_, R> {
                     .health(server.id)
                     .is_some_and(|health| health.last_contact < ANSWERED_WITHIN)
         });
-        let witnesses = witnesses(&members, &Vec::from_iter(servers.iter().map(|server| server.id)));
+        servers
+    }
+
+    fn witnesses(&self, servers: &[RaftServer]) -> Vec<Witness> {
+        let members = self.members.of_partition(&Tenancy::default());
+        witnesses(&members, &Vec::from_iter(servers.iter().map(|server| server.id)))
+    }
+
+    /// Whether the failures in the member list are real. The leader asks now, because it may list clients as failed before any server.
+    async fn trusts_failures(&mut self) -> Result<bool, Halt> {
+        let (members, servers) = (self.members.of_partition(&Tenancy::default()), self.answering_servers());
+        let witnesses = self.witnesses(&servers);
         let is_cut_off =
             !faults::on(faults::Fault::IsolatedLeaderFailsAll) && !self.reaches_half(&witnesses).await;
         let was_holding = self.isolation.is_holding();
@@ -70,49 +114,11 @@ impl<R> Duties<'_, R> {
 
     /// Returns as soon as half of them have answered, so that a server that has just died delays nothing.
     async fn reaches_half(&self, witnesses: &[Witness]) -> bool {
-        let reaches = |addr| async move {
-            match (self.reaches_gossip)(addr).await {
-                Some(is_reached) => is_reached,
-                None => self.gets_answers().await,
-            }
-        };
         let probes: FuturesUnordered<_> =
-            witnesses.iter().filter_map(|witness| witness.addr).map(reaches).collect();
+            witnesses.iter().filter_map(|witness| witness.addr).map(self.reaches_gossip).collect();
         let half = witnesses.len().div_ceil(2);
-        probes.filter(|reached| std::future::ready(*reached)).take(half).count().await == half
-    }
-
-    /// Whether gossip over UDP works, which needs no new file descriptor.
-    async fn gets_answers(&self) -> bool {
-        let before = self.members.answered_probes();
-        let answered = async {
-            while self.members.answered_probes() == before {
-                sleep(ANSWER_INTERVAL).await;
-            }
-        };
-        timeout(ANSWER_TIMEOUT, answered).await.is_ok()
-    }
-
-    /// Those of the `failing` nodes that must not be marked yet. A server that was cut off before it led still lists healthy members as
-    /// failed, so it gives those that accept a connection time to refute that.
-    pub(super) async fn doubted(&self, pool: &[Member], failing: BTreeSet<Str>) -> BTreeSet<Str> {
-        if self.started.elapsed() >= SETTLE {
-            return BTreeSet::new();
-        }
-        let earlier = Vec::from_iter(pool.iter().filter(|member| {
-            member.status == MemberStatus::Failed
-                && self.failed_before.contains(&member.addr)
-                && failing.contains(&fold(&member.name))
-        }));
-        let connect = |member: &&Member| timeout(RECHECK_TIMEOUT, (self.reaches_gossip)(member.addr));
-        let tried = join_all(Vec::from_iter(earlier.iter().take(RECHECKS_MAX).map(connect))).await;
-        let is_gone = |at: usize| matches!(tried.get(at), Some(Ok(Some(false)) | Err(_)));
-        earlier
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| !is_gone(*at))
-            .map(|(_, member)| fold(&member.name))
-            .collect()
+        let reached = probes.filter(|tried| std::future::ready(self.isolation.has_reached(*tried)));
+        reached.take(half).count().await == half
     }
 
     /// Marks the failures that were held, once the member list can be trusted again.

@@ -88,15 +88,9 @@ impl<R> Duties<'_, R> {
                 }
             }
             let marks_failure = |(name, _): &(Str, Command)| !claims.is_alive(name) && !claims.has_left(name);
-            if writes.iter().any(marks_failure) && !self.trusts_failures().await? {
-                writes.retain(|write| !marks_failure(write));
-            }
             let failing = writes.iter().filter(|write| marks_failure(write)).map(|(name, _)| name.clone());
-            let doubted = self.doubted(&pool, failing.collect()).await;
-            writes.retain(|(name, _)| !doubted.contains(name));
-            for later in doubted.iter().filter_map(|name| nodes.remove_entry(name)) {
-                self.refused.entry(owner.clone()).or_default().extend([later]);
-            }
+            let held = self.hold_failures(owner, &pool, &nodes, failing.collect()).await?;
+            writes.retain(|(name, _)| !held.contains(name));
             // Bad news goes first, because many new nodes may be waiting for space.
             writes.sort_by_cached_key(|(name, _)| claims.is_alive(name));
             let changes: Vec<_> = writes.iter().map(|(name, write)| (name.clone(), change(write))).collect();

@@ -257,8 +257,11 @@ impl leader::Members for Members {
         self.0.forgotten.lock().iter().cloned().collect()
     }
 
-    fn answered_probes(&self) -> u64 {
-        self.pool().counters().probes_udp
+    fn challenge_failure(&self, member: &Member) -> bool {
+        // A client of a partition can be in either pool.
+        let partition = member.tenancy();
+        let pooled = self.pool_of(&partition).filter(|_| !partition.is_default());
+        self.pool().challenge_failure(member) | pooled.is_some_and(|pool| pool.challenge_failure(member))
     }
 
     fn is_complete(&self, partition: &Tenancy) -> bool {
