@@ -285,7 +285,6 @@ impl Roster {
         self.change(&id.key(), |node| {
             if !node.active {
                 (node.active, node.left, node.since) = (true, false, Stamp::of(now));
-                node.unconfirmed = false;
             }
         });
         self.update_record(&id.key());
@@ -306,7 +305,7 @@ impl Roster {
             let former = node.meta.take_if(|_| !node.id.same_member(&new));
             node.id = new;
             node.incarnation = 0;
-            (node.left, node.forced, node.excluded) = (false, false, false);
+            (node.left, node.forced, node.excluded, node.unconfirmed) = (false, false, false, false);
             former
         });
         if let Some(meta) = former.flatten() {

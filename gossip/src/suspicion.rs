@@ -66,7 +66,11 @@ impl Suspicion {
 
     /// Whether `member` is the only accuser, with no other evidence for the suspicion.
     pub(crate) fn has_sole_accuser(&self, member: &NodeId) -> bool {
-        !self.refused && self.from.iter().all(|by| *by == member.short())
+        !self.refused && !self.has_accuser_besides(member)
+    }
+
+    pub(crate) fn has_accuser_besides(&self, member: &NodeId) -> bool {
+        self.from.iter().any(|by| *by != member.short())
     }
 
     pub(crate) fn start(&self) -> Duration {

@@ -378,9 +378,13 @@ impl GossipHandle {
     pub fn stats(&self) -> Vec<(&'static str, String)> {
         self.driver.stats()
     }
+    /// See [`Core::is_failure_confirmed`].
+    pub fn is_failure_confirmed(&self, name: &str) -> Option<bool> {
+        self.driver.with_core(|core, _| core.is_failure_confirmed(name))
+    }
     /// See [`Core::challenge_failure`].
-    pub fn challenge_failure(&self, member: &Member) -> bool {
-        self.driver.with_core(|core, _| core.challenge_failure(&member.name, member.addr))
+    pub fn challenge_failure(&self, name: &str) {
+        self.driver.with_core(|core, _| core.challenge_failure(name));
     }
     /// Counts since start, for telemetry.
     pub fn counters(&self) -> Counters {

@@ -1,10 +1,10 @@
 //! Membership updates: alive, suspect and down.
 
 use super::{Core, Leave};
-use crate::{NodeId, packet::Item, packet::Packet, suspicion::Suspicion};
+use crate::{NodeId, packet::Item, packet::Packet, roster::Record, suspicion::Suspicion};
 use foca::{Identity as _, Incarnation, Member, State};
 use rand::RngExt as _;
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 use types::member::MemberStatus;
 
 /// With more suspects than this, suspicion confirmations are not gossiped: they would arrive too late, and double the traffic.
@@ -165,8 +165,11 @@ impl Core {
                 // ack would exceed the configured timeout.
                 // A member that was cut off must not return with verdicts that nobody else has confirmed.
                 let is_confirmed = !self.is_unconfirmed(&id);
+                // A refused connection is not enough here, because this member's own firewall can cause it.
+                let is_shared = self.suspicions.len() > CONFIRMED_SUSPECTS_MAX
+                    || self.suspicions.get(&id).is_some_and(|s| s.has_accuser_besides(&self.id()));
                 self.update(now, &Member::new(id, incarnation, State::Down), is_confirmed);
-                self.roster.set_confirmed(&id, is_confirmed);
+                self.roster.set_confirmed(&id, is_shared);
                 self.send_message(id, foca::Message::TurnUndead);
             } else if let Some(suspicion) = self.suspicions.get_mut(&id) {
                 let silent = suspicion.ping_deadline.take_if(|at| *at <= now).is_some();
@@ -199,17 +202,20 @@ impl Core {
             && self.suspicions.get(id).is_some_and(|s| s.has_sole_accuser(&self.id()))
     }
 
-    /// Returns whether the failure of the member `name` at `addr` is in doubt: no other member has confirmed it, or it has been refuted
-    /// since the caller read the member list. A member with an unconfirmed failure is told of it, so that it rejoins if it is alive.
-    pub fn challenge_failure(&mut self, name: &str, addr: SocketAddr) -> bool {
-        let Some(record) = self.roster.by_name(name).filter(|r| r.id().addr() == addr) else { return false };
-        let (id, status) = (record.id(), record.status);
-        let is_unconfirmed =
-            status == MemberStatus::Failed && self.roster.run(&id).is_some_and(|node| node.unconfirmed);
-        if is_unconfirmed {
-            self.send(addr, &Packet::Dead { dst: id });
+    /// Whether another member has confirmed the failure of the member `name`. Returns `None` unless it is listed as failed.
+    pub fn is_failure_confirmed(&self, name: &str) -> Option<bool> {
+        let record = self.roster.by_name(name).filter(|r| r.status == MemberStatus::Failed)?;
+        Some(self.roster.run(&record.id()).is_none_or(|node| !node.unconfirmed))
+    }
+
+    /// Tells the member `name` that it is listed as failed. If it is alive, it rejoins and answers with its new identity.
+    pub fn challenge_failure(&mut self, name: &str) {
+        if let Some(id) =
+            self.roster.by_name(name).filter(|r| r.status == MemberStatus::Failed).map(Record::id)
+        {
+            self.send(id.addr(), &Packet::Dead { dst: id });
+            self.send_message(id, foca::Message::Announce);
         }
-        is_unconfirmed || status == MemberStatus::Alive
     }
 
     /// Handles a suspicion of this member. foca refutes the suspicion unless it names an outdated incarnation.
@@ -307,39 +313,51 @@ mod tests {
         }
     }
 
-    /// Whether the failure of the first member is in doubt, and how many packets go to it.
-    fn challenge(core: &mut Core) -> (bool, usize) {
-        core.outputs.clear();
-        let is_in_doubt = core.challenge_failure("m0", id(0).addr());
-        let outputs = std::iter::from_fn(|| core.poll_output());
-        (is_in_doubt, outputs.filter(|o| matches!(o, Output::Send { to, .. } if *to == id(0).addr())).count())
-    }
-
-    fn failed_by(accuser: impl Fn(&Core) -> NodeId) -> Core {
-        let mut core = suspecting(1);
+    fn failed_after(evidence: impl Fn(&mut Core)) -> Core {
+        // A pool of two takes no confirmations.
+        let mut core = suspecting(2);
         core.roster.learn(Meta::new(id(0), 1, false, "m0".into(), &[].into()).unwrap());
-        core.confirm(id(0), 0, accuser(&core));
+        core.confirm(id(0), 0, core.id());
+        evidence(&mut core);
         core.check_suspicions(Duration::from_secs(60), false);
+        core.outputs.clear();
         core
     }
 
     #[test]
-    fn a_failure_is_in_doubt_until_another_member_reports_it() {
-        assert_eq!(challenge(&mut failed_by(|_| id(1))), (false, 0));
-        let mut core = failed_by(Core::id);
-        assert_eq!(challenge(&mut core), (true, 1));
-        assert!(!core.challenge_failure("m0", id(1).addr()), "a namesake in another pool");
-        core.update(Duration::from_secs(61), &Member::new(id(0), 0, State::Down), true);
-        assert_eq!(challenge(&mut core), (false, 0));
+    fn only_another_member_confirms_a_failure() {
+        assert_eq!(failed_after(|core| core.confirm(id(0), 0, id(1))).is_failure_confirmed("m0"), Some(true));
+        let refused = |core: &mut Core| core.suspicions.get_mut(&id(0)).unwrap().refuse(&core.timing, 2);
+        for mut core in [failed_after(|_| ()), failed_after(refused)] {
+            assert_eq!(core.is_failure_confirmed("m0"), Some(false));
+            core.update(Duration::from_secs(61), &Member::new(id(0), 0, State::Down), true);
+            assert_eq!(core.is_failure_confirmed("m0"), Some(true));
+        }
     }
 
     #[test]
-    fn a_refuted_failure_is_in_doubt_and_the_next_one_is_judged_anew() {
-        let (mut core, again) = (failed_by(Core::id), id(0).with_bump(2));
-        core.update(Duration::from_secs(61), &Member::new(again, 0, State::Alive), true);
-        assert_eq!(challenge(&mut core), (true, 0));
-        core.update(Duration::from_secs(62), &Member::new(again, 0, State::Down), true);
-        assert_eq!(challenge(&mut core), (false, 0));
+    fn the_failure_of_a_new_identity_is_judged_anew() {
+        for states in [&[State::Alive, State::Down][..], &[State::Down]] {
+            let mut core = failed_after(|_| ());
+            for state in states {
+                core.update(Duration::from_secs(61), &Member::new(id(0).with_bump(2), 0, *state), true);
+                assert_eq!(core.is_failure_confirmed("m0"), (*state == State::Down).then_some(true));
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_failed_member_is_challenged() {
+        let packets = |core: &mut Core| {
+            core.outputs.clear();
+            core.challenge_failure("m0");
+            let outputs = std::iter::from_fn(|| core.poll_output());
+            outputs.filter(|o| matches!(o, Output::Send { to, .. } if *to == id(0).addr())).count()
+        };
+        let mut core = failed_after(|_| ());
+        assert_eq!(packets(&mut core), 2);
+        core.update(Duration::from_secs(61), &Member::new(id(0).with_bump(2), 0, State::Alive), true);
+        assert_eq!(packets(&mut core), 0);
     }
 
     #[test]

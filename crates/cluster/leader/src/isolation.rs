@@ -4,20 +4,13 @@ use crate::{
     autopilot::{is_alive, server_id},
     membership::ServerId,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    net::SocketAddr,
-    time::Duration,
-};
+use std::{net::SocketAddr, time::Duration};
 use tokio::time::Instant;
-use types::{
-    Str, Tenancy,
-    member::{Member, MemberStatus},
-};
+use types::member::{Member, MemberStatus};
 
 /// After this long, a leader that still lists most members as alive trusts its list. Only its connections to the servers are then blocked.
 const DOUBT_MAX: Duration = Duration::from_secs(60);
-/// How long the list gets to recover once the leader reaches the servers again, and a member to refute an unconfirmed failure.
+/// How long the list gets to recover, once the leader reaches the servers again.
 const SETTLE: Duration = Duration::from_secs(10);
 /// The least time between two handovers of one server. All servers may be cut off.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(120);
@@ -57,46 +50,11 @@ pub(crate) struct Isolation {
     found: Option<(Instant, Instant)>,
     pub(crate) handed_over: Option<Instant>,
     is_holding: bool,
-    /// Since when the leader has wanted to mark each node whose failure no other member has confirmed.
-    doubts: BTreeMap<(Tenancy, Str), Instant>,
 }
 
 impl Isolation {
     pub(crate) fn begin_term(&mut self) {
         (self.found, self.is_holding) = (None, false);
-        self.doubts.clear();
-    }
-
-    /// Notes which of the `examined` nodes have an `unconfirmed` failure. Returns those of them that were not in doubt before.
-    pub(crate) fn doubt<'a>(
-        &mut self,
-        owner: &Tenancy,
-        examined: impl Iterator<Item = &'a Str>,
-        unconfirmed: &BTreeSet<Str>,
-        now: Instant,
-    ) -> Vec<&'a Str> {
-        let mut new = Vec::new();
-        for name in examined {
-            let node = (owner.clone(), name.clone());
-            if !unconfirmed.contains(name) {
-                self.doubts.remove(&node);
-            } else if let Entry::Vacant(entry) = self.doubts.entry(node) {
-                entry.insert(now);
-                new.push(name);
-            }
-        }
-        new
-    }
-
-    /// Whether the node still has time to refute an unconfirmed failure.
-    pub(crate) fn awaits_refutation(&self, owner: &Tenancy, name: &Str, now: Instant) -> bool {
-        self.doubts.get(&(owner.clone(), name.clone())).is_some_and(|since| now < *since + SETTLE)
-    }
-
-    /// Whether a witness counts as reached. `tried` is `None` without a file descriptor to try with. Gossip over UDP needs none, so it is
-    /// then taken to work for as long as the other members confirm the failures that the leader sees.
-    pub(crate) fn has_reached(&self, tried: Option<bool>) -> bool {
-        tried.unwrap_or(self.doubts.is_empty())
     }
 
     pub(crate) fn is_holding(&self) -> bool {

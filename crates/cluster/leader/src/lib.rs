@@ -15,6 +15,7 @@ mod awaited;
 mod claims;
 mod config;
 mod deletion_clock;
+mod doubts;
 mod duties;
 mod expiry;
 mod isolation;

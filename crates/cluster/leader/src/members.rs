@@ -24,8 +24,11 @@ pub trait Members: Send + Sync + 'static {
         true
     }
 
-    /// Whether the failure of `member` is in doubt, because only this server has seen it. The member is then asked to refute it.
-    fn challenge_failure(&self, member: &Member) -> bool;
+    /// Whether another member has confirmed the failure of `member`. Returns `None` if it has changed since the snapshot.
+    fn is_failure_confirmed(&self, member: &Member) -> Option<bool>;
+
+    /// Asks a failed `member` to rejoin, in case it is alive.
+    fn challenge_failure(&self, member: &Member);
 }
 
 impl<F: Fn() -> Arc<Vec<Member>> + Send + Sync + 'static> Members for F {
@@ -33,9 +36,11 @@ impl<F: Fn() -> Arc<Vec<Member>> + Send + Sync + 'static> Members for F {
         self()
     }
 
-    fn challenge_failure(&self, _member: &Member) -> bool {
-        false
+    fn is_failure_confirmed(&self, _member: &Member) -> Option<bool> {
+        Some(true)
     }
+
+    fn challenge_failure(&self, _member: &Member) {}
 }
 
 /// Finds out whether this server reaches a gossip port. Returns `None` if it has no file descriptor to try with.

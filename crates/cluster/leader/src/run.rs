@@ -4,6 +4,7 @@ use crate::{
     awaited::Awaited,
     config::LeaderConfig,
     deletion_clock::DeletionClock,
+    doubts::Doubts,
     duties::{
         Duties, Halt,
         autopilot::VACANCY_INTERVAL,
@@ -125,6 +126,7 @@ async fn lead(config: LeaderConfig, deps: Deps, index_ages: &IndexAges) {
                 reaches_gossip: &*reaches_gossip,
                 isolation: &mut isolation,
                 isolations: &isolations,
+                doubts: Doubts::new(&members.members()),
                 membership: membership.as_ref(),
                 clock: clock.as_ref(),
                 deletion_clock: &mut deletion_clock,

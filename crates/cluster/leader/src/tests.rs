@@ -8,6 +8,7 @@ use types::{
     member::{Member, MemberStatus},
 };
 
+mod doubts;
 mod isolation;
 mod nodes;
 mod succession;

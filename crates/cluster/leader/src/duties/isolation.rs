@@ -1,10 +1,10 @@
-//! Keeps a leader that gossip has cut off from marking others as failed. `isolation.rs` of the crate decides.
+//! Keeps a leader that gossip has cut off from marking others as failed. `isolation.rs` and `doubts.rs` of the crate decide.
 
 use super::{Duties, Halt};
 use crate::{
     claims::Gone,
     isolation::{Verdict, Witness, witnesses},
-    membership::{MembershipError, RaftServer},
+    membership::MembershipError,
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{
@@ -30,37 +30,66 @@ impl<R> Duties<'_, R> {
         examined: &BTreeMap<Str, Gone>,
         failing: BTreeSet<Str>,
     ) -> Result<BTreeSet<Str>, Halt> {
-        let mut unconfirmed = BTreeSet::new();
-        let has_witnesses = || !self.witnesses(&self.answering_servers()).is_empty();
-        if !failing.is_empty() && !faults::on(faults::Fault::IsolatedLeaderFailsAll) && has_witnesses() {
-            let failed = pool.iter().filter(|m| m.status == MemberStatus::Failed && m.tenancy() == *owner);
-            let doubted =
-                failed.filter(|m| failing.contains(&fold(&m.name)) && self.members.challenge_failure(m));
-            unconfirmed.extend(doubted.map(|member| fold(&member.name)));
-        }
-        let new = self.isolation.doubt(owner, examined.keys(), &unconfirmed, Instant::now());
-        if let Some(member) = new.first() {
-            tracing::info!(
-                %member, count = new.len(), partition = owner.partition(),
-                "no other member has confirmed the failure, waiting before marking it"
-            );
-        }
+        let outdated = self.examine_failures(owner, pool, examined.keys(), &failing);
         // A leader that holds failures tests its link in `release_failures`.
         let is_trusted =
             failing.is_empty() || (!self.isolation.is_holding() && self.trusts_failures().await?);
-        if is_trusted {
-            let now = Instant::now();
-            unconfirmed.retain(|name| self.isolation.awaits_refutation(owner, name, now));
+        let (mut held, now) = (BTreeSet::new(), Instant::now());
+        for (name, gone) in examined.iter().filter(|(name, _)| failing.contains(*name)) {
+            let node = (owner.clone(), name.clone());
+            if !is_trusted || outdated.contains(name) || self.doubts.awaits_refutation(&node, now) {
+                held.insert(name.clone());
+                if outdated.contains(name) || self.doubts.contains(&node) {
+                    self.refused.entry(node.0).or_default().insert(node.1, gone.clone());
+                }
+            }
         }
-        for (name, gone) in unconfirmed.iter().filter_map(|name| examined.get_key_value(name)) {
-            self.refused.entry(owner.clone()).or_default().insert(name.clone(), gone.clone());
-        }
-        Ok(if is_trusted { unconfirmed } else { failing })
+        Ok(held)
     }
 
-    /// The other servers that have answered Raft a moment ago.
-    fn answering_servers(&self) -> Vec<RaftServer> {
-        let (mut servers, own) = (self.membership.servers(), self.membership.own_id());
+    /// Updates the doubts, and challenges the members in doubt. Returns the `failing` nodes that have changed since `pool` was read.
+    fn examine_failures<'n>(
+        &mut self,
+        owner: &Tenancy,
+        pool: &[Member],
+        examined: impl Iterator<Item = &'n Str>,
+        failing: &BTreeSet<Str>,
+    ) -> BTreeSet<Str> {
+        for name in examined.filter(|name| !failing.contains(*name)) {
+            self.doubts.clear(&(owner.clone(), name.clone()));
+        }
+        let (mut outdated, mut new) = (BTreeSet::new(), Vec::new());
+        // The pool of a single server may have nobody to confirm a failure.
+        if failing.is_empty()
+            || self.membership.servers().len() < 2
+            || faults::on(faults::Fault::IsolatedLeaderFailsAll)
+        {
+            return outdated;
+        }
+        let failed = pool.iter().filter(|m| m.status == MemberStatus::Failed && m.tenancy() == *owner);
+        for member in failed.filter(|member| failing.contains(&fold(&member.name))) {
+            let node = (owner.clone(), fold(&member.name));
+            let Some(is_confirmed) = self.members.is_failure_confirmed(member) else {
+                self.doubts.clear(&node);
+                outdated.insert(node.1);
+                continue;
+            };
+            new.extend(self.doubts.examine(&node, is_confirmed, Instant::now()).then_some(&member.name));
+            if self.doubts.contains(&node) {
+                self.members.challenge_failure(member);
+            }
+        }
+        if let Some(member) = new.first() {
+            let (count, partition) = (new.len(), owner.partition());
+            tracing::info!(%member, count, partition, "giving a failed member time to rejoin before marking it");
+        }
+        outdated
+    }
+
+    /// Whether the failures in the member list are real. The leader asks now, because it may list clients as failed before any server.
+    async fn trusts_failures(&mut self) -> Result<bool, Halt> {
+        let (members, own) = (self.members.of_partition(&Tenancy::default()), self.membership.own_id());
+        let mut servers = self.membership.servers();
         servers.retain(|server| {
             server.id != own
                 && self
@@ -68,18 +97,7 @@ impl<R> Duties<'_, R> {
                     .health(server.id)
                     .is_some_and(|health| health.last_contact < ANSWERED_WITHIN)
         });
-        servers
-    }
-
-    fn witnesses(&self, servers: &[RaftServer]) -> Vec<Witness> {
-        let members = self.members.of_partition(&Tenancy::default());
-        witnesses(&members, &Vec::from_iter(servers.iter().map(|server| server.id)))
-    }
-
-    /// Whether the failures in the member list are real. The leader asks now, because it may list clients as failed before any server.
-    async fn trusts_failures(&mut self) -> Result<bool, Halt> {
-        let (members, servers) = (self.members.of_partition(&Tenancy::default()), self.answering_servers());
-        let witnesses = self.witnesses(&servers);
+        let witnesses = witnesses(&members, &Vec::from_iter(servers.iter().map(|server| server.id)));
         let is_cut_off =
             !faults::on(faults::Fault::IsolatedLeaderFailsAll) && !self.reaches_half(&witnesses).await;
         let was_holding = self.isolation.is_holding();
@@ -117,7 +135,9 @@ impl<R> Duties<'_, R> {
         let probes: FuturesUnordered<_> =
             witnesses.iter().filter_map(|witness| witness.addr).map(self.reaches_gossip).collect();
         let half = witnesses.len().div_ceil(2);
-        let reached = probes.filter(|tried| std::future::ready(self.isolation.has_reached(*tried)));
+        // Gossip over UDP goes on without file descriptors.
+        let is_gossiping = self.doubts.are_all_confirmed();
+        let reached = probes.filter(|tried| std::future::ready(tried.unwrap_or(is_gossiping)));
         reached.take(half).count().await == half
     }
 

@@ -60,6 +60,8 @@ impl<R> Duties<'_, R> {
         for (owner, nodes) in nodes {
             self.reconcile_partition(&owner, nodes).await?;
         }
+        let pending = &self.refused;
+        self.doubts.retain(|(owner, name)| pending.get(owner).is_some_and(|nodes| nodes.contains_key(name)));
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use crate::isolation::{
     witnesses,
 };
 use tokio::time::Instant;
-use types::Tenancy;
 
 /// Judges at each second, with `alive` of five members. A handover succeeds, and leadership returns at once.
 fn verdicts<const N: usize>(alive: u8, steps: [(u64, bool); N]) -> [Verdict; N] {
@@ -49,43 +48,4 @@ fn only_servers_that_gossip_lists_as_alive_or_failed_are_witnesses() {
         [member(2, Alive, true), member(3, Failed, true), member(4, Left, true), member(5, Alive, false)];
     let found = witnesses(&members, &[2, 3, 4, 5, 6].map(id));
     assert_eq!(Vec::from_iter(found.iter().map(|witness| witness.addr)), [Some(members[0].addr), None]);
-}
-
-/// Examines the nodes `a` and `b`. Returns how many are newly in doubt.
-fn doubt(isolation: &mut Isolation, unconfirmed: &[&str], now: Instant) -> usize {
-    let unconfirmed = unconfirmed.iter().copied().map(Str::new).collect();
-    isolation.doubt(&Tenancy::default(), ["a", "b"].map(Str::new).iter(), &unconfirmed, now).len()
-}
-
-#[test]
-fn an_unconfirmed_failure_waits_from_when_the_leader_first_meets_it() {
-    let (mut isolation, start) = (Isolation::default(), Instant::now());
-    let at = |second| start + Duration::from_secs(second);
-    let waiting = |isolation: &Isolation, second| {
-        ["a", "b"].map(|name| isolation.awaits_refutation(&Tenancy::default(), &name.into(), at(second)))
-    };
-    assert_eq!(doubt(&mut isolation, &["a"], at(100)), 1);
-    assert_eq!(waiting(&isolation, 100), [true, false]);
-    assert!(!isolation.awaits_refutation(&Tenancy::new("other", ""), &"a".into(), at(100)));
-    assert_eq!(doubt(&mut isolation, &["a", "b"], at(105)), 1);
-    assert_eq!(
-        [109, 110, 115].map(|s| waiting(&isolation, s)),
-        [[true, true], [false, true], [false, false]]
-    );
-    // A confirmation or a refutation ends the wait, and the next failure has its own.
-    assert_eq!(doubt(&mut isolation, &[], at(111)), 0);
-    assert_eq!(waiting(&isolation, 111), [false, false]);
-    assert_eq!(doubt(&mut isolation, &["a"], at(112)), 1);
-    assert_eq!(waiting(&isolation, 121), [true, false]);
-    isolation.begin_term();
-    assert_eq!(doubt(&mut isolation, &["a"], at(200)), 1);
-}
-
-#[test]
-fn a_leader_without_descriptors_is_cut_off_once_nobody_confirms_a_failure() {
-    let mut isolation = Isolation::default();
-    let reached = |isolation: &Isolation| [Some(true), Some(false), None].map(|t| isolation.has_reached(t));
-    assert_eq!(reached(&isolation), [true, false, true]);
-    doubt(&mut isolation, &["a"], Instant::now());
-    assert_eq!(reached(&isolation), [true, false, false]);
 }

@@ -91,6 +91,14 @@ impl Members {
         self.0.partitions.lock().get(partition.partition())?.handle.clone()
     }
 
+    /// A client of a partition can be in that partition's pool or in the default one.
+    fn pool_that_lists(&self, member: &Member) -> Option<GossipHandle> {
+        self.pool_of(&member.tenancy()).into_iter().chain([self.pool()]).find(|pool| {
+            let list = pool.members();
+            list.binary_search_by(|listed| listed.name.cmp(&member.name)).is_ok_and(|at| list[at] == *member)
+        })
+    }
+
     /// The members of the agent's own pool, in any state.
     pub fn local(&self) -> List {
         self.0.own.load().members()
@@ -257,11 +265,14 @@ impl leader::Members for Members {
         self.0.forgotten.lock().iter().cloned().collect()
     }
 
-    fn challenge_failure(&self, member: &Member) -> bool {
-        // A client of a partition can be in either pool.
-        let partition = member.tenancy();
-        let pooled = self.pool_of(&partition).filter(|_| !partition.is_default());
-        self.pool().challenge_failure(member) | pooled.is_some_and(|pool| pool.challenge_failure(member))
+    fn is_failure_confirmed(&self, member: &Member) -> Option<bool> {
+        self.pool_that_lists(member)?.is_failure_confirmed(&member.name)
+    }
+
+    fn challenge_failure(&self, member: &Member) {
+        if let Some(pool) = self.pool_that_lists(member) {
+            pool.challenge_failure(&member.name);
+        }
     }
 
     fn is_complete(&self, partition: &Tenancy) -> bool {
