@@ -9,6 +9,8 @@ use tokio::time::Instant;
 const LATE_AFTER: Duration = Duration::from_secs(5);
 /// It stays late until it lags by less than this, so that it has little left to apply when it answers reads again.
 const LATE_UNTIL: Duration = Duration::from_secs(1);
+/// After a longer silence, the messages that arrive for this long may have waited in the network, so their commit index may be old.
+const BACKLOG: Duration = Duration::from_secs(1);
 
 /// A follower's observations of the leader's commit index.
 #[derive(Default)]
@@ -19,25 +21,33 @@ pub(crate) struct Lag {
     current_at: Option<Instant>,
     /// A commit index that is not applied yet, and when it was learned.
     awaited: Option<(u64, Instant)>,
+    /// The last message from a leader. A server that has just started has no backlog.
+    heard: Option<Instant>,
+    backlog_until: Option<Instant>,
     is_late: bool,
 }
 
 impl Lag {
     /// Creates the tracker for a server whose state was last current at `at`.
     pub(crate) fn current_at(at: Option<Instant>) -> Self {
-        Self { current_at: at, ..Self::default() }
+        Self { current_at: at, heard: at, ..Self::default() }
     }
 
-    /// Records the leader's commit index.
-    pub(crate) fn note(&mut self, commit: u64, applied: u64, now: Instant) {
+    /// Records a commit index from the leader. `is_latest` says whether the leader knew of no higher one when it sent it.
+    pub(crate) fn note(&mut self, commit: u64, is_latest: bool, applied: u64, now: Instant) {
         self.commit = self.commit.max(commit);
         if let Some((_, at)) = self.awaited.take_if(|(index, _)| *index <= applied) {
             self.current_at = Some(at);
         }
-        if self.commit <= applied {
-            self.current_at = Some(now);
-        } else {
-            self.awaited.get_or_insert((self.commit, now));
+        if self.heard.replace(now).is_some_and(|last| now - last > BACKLOG) {
+            self.backlog_until = Some(now + BACKLOG);
+        }
+        if is_latest && self.backlog_until.is_none_or(|end| now >= end) {
+            if self.commit <= applied {
+                self.current_at = Some(now);
+            } else {
+                self.awaited.get_or_insert((self.commit, now));
+            }
         }
         self.is_late &= self.behind(applied, || now) >= LATE_UNTIL;
     }
@@ -62,6 +72,8 @@ impl Lag {
 mod tests {
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
+
     #[test]
     fn the_bound_is_between_the_real_lag_and_twice_that() {
         for delay in [1, 3, 20] {
@@ -69,7 +81,7 @@ mod tests {
             // One commit a second, each applied `delay` seconds later.
             for second in 0..100_u64 {
                 let (applied, now) = (second.saturating_sub(delay), start + Duration::from_secs(second));
-                lag.note(second, applied, now);
+                lag.note(second, true, applied, now);
                 let behind = lag.behind(applied, || now).as_secs();
                 assert!((second - applied..=2 * delay).contains(&behind), "{behind} s for {delay} s");
             }
@@ -84,16 +96,33 @@ mod tests {
         assert_eq!(verdicts, [false, true, true, true, false, false]);
         // Nobody may ask while it is current.
         assert!(lag.is_late(LATE_AFTER));
-        lag.note(9, 9, Instant::now());
+        lag.note(9, true, 9, Instant::now());
         assert!(!lag.is_late(LATE_UNTIL));
+    }
+
+    #[test]
+    fn a_commit_index_that_may_be_old_does_not_make_a_follower_current() {
+        // The silence, for how long the old index then arrives, whether it is the leader's latest, and the lag once a higher one does.
+        for (silence, repeated, is_latest, seconds) in
+            [(1, 0, true, 0), (4, 0, true, 4), (4, 1, true, 0), (1, 3, false, 4)]
+        {
+            let start = Instant::now();
+            let (mut lag, end) = (Lag::default(), start + SECOND * (silence + repeated));
+            lag.note(9, true, 9, start);
+            for second in [silence].into_iter().chain(silence..=silence + repeated) {
+                lag.note(9, is_latest, 9, start + SECOND * second);
+            }
+            lag.note(12, true, 9, end);
+            assert_eq!(lag.behind(9, || end), SECOND * seconds, "{silence} {repeated} {is_latest}");
+        }
     }
 
     #[test]
     fn the_age_of_a_state_from_before_the_start_is_unknown() {
         let (now, mut lag) = (Instant::now(), Lag::default());
-        lag.note(9, 5, now);
+        lag.note(9, true, 5, now);
         assert_eq!(lag.behind(8, || now), Duration::MAX);
-        lag.note(12, 8, now + Duration::from_secs(1));
+        lag.note(12, true, 8, now + Duration::from_secs(1));
         assert_eq!(lag.behind(9, || now + Duration::from_secs(2)), Duration::from_secs(2));
     }
 }

@@ -126,7 +126,9 @@ impl Shared {
             });
             sizes.map(|bytes| bytes + 64).sum()
         };
-        self.note_leader_commit(index(rpc.leader_commit.as_ref()));
+        // A leader knows how far the log is committed only once it has committed an entry of its own term.
+        let is_latest = rpc.leader_commit.is_some_and(|id| id.leader_id.term == rpc.vote.leader_id().term);
+        self.note_leader_commit(index(rpc.leader_commit.as_ref()), is_latest);
         if !rpc.entries.is_empty() && !self.has_room_to_follow(bytes) {
             tokio::time::sleep(NO_ROOM_PAUSE).await;
             return Err(io::Error::other("its disk has no room for more entries"));
@@ -183,7 +185,7 @@ impl Shared {
         }
         let index = index(chunk.meta.last_log_id.as_ref());
         self.heard_from(from);
-        self.note_leader_commit(index);
+        self.note_leader_commit(index, false);
         // On a hung disk, the leader's retries must not pile up.
         let mut slot = tokio::time::timeout(CHUNK_WAIT, self.receiving.lock())
             .await

@@ -122,9 +122,9 @@ impl Shared {
         self.heard.note(leader, Instant::now());
         self.candidacy.settle();
     }
-    pub(crate) fn note_leader_commit(&self, index: u64) {
+    pub(crate) fn note_leader_commit(&self, index: u64, is_latest: bool) {
         let applied = *self.published.applied.borrow();
-        self.lag.lock().note(index, applied, Instant::now());
+        self.lag.lock().note(index, is_latest, applied, Instant::now());
     }
     /// Runs blocking file operations.
     pub(crate) async fn on_disk<T: Send + 'static>(
