@@ -197,7 +197,11 @@ impl SharedPort {
         from: SocketAddr,
         unrouted: OwnedSemaphorePermit,
     ) -> Result<(), ExchangeError> {
-        let (id, header) = read_head(stream).await.map_err(ExchangeError::Read)?;
+        let (id, header) = match read_head(stream).await {
+            // The leader and TCP checks test the port by connecting and closing.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+            head => head.map_err(ExchangeError::Read)?,
+        };
         drop(unrouted);
         // An unknown pool is expected while servers are still starting it, or while a client searches for its pool.
         let Some(pool) = self.pool(id) else {
