@@ -14,6 +14,8 @@ pub(crate) struct Suspicion {
     from: Vec<u32>,
     /// The suspect's host refused our TCP connection.
     refused: bool,
+    /// A push/pull has shown that another member lists the suspect as failed. Such a member gossips no confirmation.
+    pub(crate) is_failed_elsewhere: bool,
     /// The deadline was already extended for local scheduling delay.
     was_extended: bool,
     /// The deadline for the suspect's response to our ping, after which we confirm the suspicion.
@@ -30,6 +32,7 @@ impl Suspicion {
             deadline: now,
             from: Vec::new(),
             refused: false,
+            is_failed_elsewhere: false,
             was_extended: false,
             ping_deadline: None,
             final_ping: None,
@@ -69,8 +72,9 @@ impl Suspicion {
         !self.refused && !self.has_accuser_besides(member)
     }
 
+    /// Another member's earlier verdict counts only beside an accusation, because it may stem from a partition that has healed.
     pub(crate) fn has_accuser_besides(&self, member: &NodeId) -> bool {
-        self.from.iter().any(|by| *by != member.short())
+        self.from.iter().any(|by| self.is_failed_elsewhere || *by != member.short())
     }
 
     pub(crate) fn start(&self) -> Duration {

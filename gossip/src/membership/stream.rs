@@ -374,6 +374,11 @@ impl Core {
                 None => self.update(now, update, via.is_some()),
             }
         }
+        for e in entries.iter().filter(|e| e.state == SyncState::Failed) {
+            if let Some(suspicion) = self.suspicions.get_mut(&e.id) {
+                suspicion.is_failed_elsewhere = true;
+            }
+        }
         for update in &quiet {
             self.update(now, update, false);
         }

@@ -336,6 +336,18 @@ mod tests {
     }
 
     #[test]
+    fn the_verdict_of_a_peer_confirms_only_an_own_accusation() {
+        for accuses in [false, true] {
+            let mut core = suspecting(2);
+            core.suspicions.get_mut(&id(0)).unwrap().is_failed_elsewhere = true;
+            if accuses {
+                core.confirm(id(0), 0, core.id());
+            }
+            assert_eq!(core.is_unconfirmed(&id(0)), !accuses);
+        }
+    }
+
+    #[test]
     fn the_failure_of_a_new_identity_is_judged_anew() {
         for states in [&[State::Alive, State::Down][..], &[State::Down]] {
             let mut core = failed_after(|_| ());
