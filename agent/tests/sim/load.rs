@@ -14,6 +14,7 @@ use crate::{
     host::{PRIMARY, SECONDARY},
     nemesis::PAUSE_MAX,
     shape::Kind,
+    truth_among_faults::current_state,
     world::World,
 };
 use praetor::Agent;
@@ -287,6 +288,10 @@ impl Application {
                 return;
             }
             if answer.meta.index < seen {
+                // A leader without a working quorum cannot say how far the server must catch up.
+                if current_state(&self.world).await.is_none() {
+                    return;
+                }
                 let (name, index) = (agent.gossip().local_member().name, answer.meta.index);
                 return self
                     .world

@@ -79,7 +79,8 @@ async fn writes(world: &World, at: usize) -> bool {
     matches!(timeout(PROBE_TIMEOUT, agent.service().submit(None, &world.token(), probe)).await, Ok(Ok(_)))
 }
 
-async fn current_state(world: &World) -> Option<Arc<Store>> {
+/// The leader's state, if a quorum confirms it.
+pub async fn current_state(world: &World) -> Option<Arc<Store>> {
     let leader = world.leader(PRIMARY)?;
     timeout(PROBE_TIMEOUT, leader.read_point()).await.ok()?.ok().map(|_| leader.state())
 }
