@@ -18,6 +18,9 @@ use tokio::{
 const VOTE_LATENCY_MAX: Duration = Duration::from_secs(4);
 /// How long the response time of a voter is remembered.
 const VOTERS_PACE_FOR: Duration = Duration::from_secs(30);
+/// The first and the longest pause of a candidate that keeps meeting a voter with a newer log.
+const OUTRANKED_PAUSE_MIN: Duration = Duration::from_millis(250);
+const OUTRANKED_PAUSE_MAX: Duration = Duration::from_secs(16);
 
 struct State {
     /// The log is complete, and this release supports its format.
@@ -31,6 +34,10 @@ struct State {
     held_until: Option<Instant>,
     /// The latency of the slowest recent vote response, and when that response arrived.
     vote_latency: Option<(Duration, Instant)>,
+    /// The last term in which a voter with a newer log refused this server, and the pause after that.
+    outranked: Option<(u64, Duration)>,
+    /// Unlike during [`Self::held_until`], the server grants pre-votes until then.
+    paused_until: Option<Instant>,
     /// The election setting that was last passed to openraft.
     is_enabled: bool,
     rng: SmallRng,
@@ -39,6 +46,10 @@ struct State {
 impl State {
     fn is_ready(&self) -> bool {
         self.has_disk && self.syncing == 0 && self.held_until.is_none()
+    }
+
+    fn next_expiry(&self) -> Option<Instant> {
+        self.held_until.into_iter().chain(self.paused_until).min()
     }
 
     fn vote_latency(&self) -> Duration {
@@ -74,6 +85,8 @@ impl Candidacy {
             syncing: 0,
             held_until: None,
             vote_latency: None,
+            outranked: None,
+            paused_until: None,
             is_enabled: false,
             rng: SmallRng::seed_from_u64(seed),
         };
@@ -83,7 +96,8 @@ impl Candidacy {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         change(&mut state);
-        let is_enabled = state.is_eligible && !state.is_stuck && state.is_ready();
+        let is_enabled =
+            state.is_eligible && !state.is_stuck && state.is_ready() && state.paused_until.is_none();
         if let Some(raft) = self.raft.get().filter(|_| is_enabled != state.is_enabled) {
             state.is_enabled = is_enabled;
             raft.runtime_config().elect(is_enabled);
@@ -138,22 +152,60 @@ impl Candidacy {
         }
     }
 
+    /// Records that a voter with a newer log has refused this server in `term`, and doubles the pause before the next election. Without
+    /// pre-vote, its rising term would otherwise depose each leader that takes longer to be elected.
+    pub(crate) fn outranked(&self, term: u64) {
+        self.change(|state| {
+            let pause = match state.outranked {
+                Some((last, _)) if last >= term => return,
+                Some((_, pause)) => (2 * pause).min(OUTRANKED_PAUSE_MAX),
+                None => OUTRANKED_PAUSE_MIN,
+            };
+            (state.outranked, state.paused_until) = (Some((term, pause)), Some(Instant::now() + pause));
+        });
+        self.held.notify_one();
+    }
+
     /// Ends the suspension of campaigning, because a leader was elected.
     pub(crate) fn settle(&self) {
-        self.change(|state| state.held_until = None);
+        self.change(|state| (state.held_until, state.outranked, state.paused_until) = (None, None, None));
     }
 
     /// Re-enables campaigning whenever a suspension expires. Never returns.
     pub(crate) async fn run(&self) {
         loop {
-            let until = self.state.lock().held_until;
+            let until = self.state.lock().next_expiry();
             tokio::select! {
                 biased;
                 () = self.held.notified() => {}
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {
-                    self.change(|state| state.held_until = state.held_until.filter(|at| *at > Instant::now()));
+                    self.change(|state| {
+                        for end in [&mut state.held_until, &mut state.paused_until] {
+                            end.take_if(|at| *at <= Instant::now());
+                        }
+                    });
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pause_of_an_outranked_candidate_doubles_with_each_term_until_there_is_a_leader() {
+        let candidacy = Candidacy::new(1);
+        let pause_ms = |term| {
+            candidacy.outranked(term);
+            assert!(candidacy.is_ready(), "it grants pre-votes");
+            candidacy.state.lock().next_expiry().map(|end| (end - Instant::now()).as_millis())
+        };
+        let pauses = [1, 1, 2, 1, 3, 4, 5, 6, 7, 8].map(pause_ms);
+        assert_eq!(pauses, [250, 250, 500, 500, 1000, 2000, 4000, 8000, 16_000, 16_000].map(Some));
+        candidacy.settle();
+        assert_eq!(candidacy.state.lock().next_expiry(), None);
+        assert_eq!(pause_ms(9), Some(250));
     }
 }

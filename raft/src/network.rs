@@ -248,10 +248,13 @@ impl RaftNetworkV2<C> for Client {
         let yes = VoteResponse::new(rpc.vote, rpc.last_log_id, true);
         self.net.candidacy.hold_for(true, self.net.log.vote_synced(rpc.vote)).await;
         let limit = if faults::on(Fault::FixedRaftTimeouts) { self.net.request_limit } else { VOTE_LIMIT };
-        let begun = Instant::now();
+        let (begun, term, own_log) = (Instant::now(), rpc.vote.leader_id.term, rpc.last_log_id);
         match self.call(RPCTypes::Vote, Request::Vote(rpc.into()), limit).await {
             Ok(Response::Vote(r)) => {
                 self.net.candidacy.voter_took(begun.elapsed());
+                if r.last_log_id > own_log {
+                    self.net.candidacy.outranked(term);
+                }
                 Ok(r)
             }
             Ok(_) => Err(unexpected()),

@@ -1,6 +1,6 @@
 //! Servers on disks that are full, hung, slow or damaged.
 
-use crate::upgrade::{Net, peer, set, start_with, until};
+use crate::upgrade::{Net, peer, set, start_configured, start_with, until};
 use raft::{
     DiskProblem, RaftHandle, Server, ServerId, StartError, recovery,
     storage::{Conditions, Driver, Files, MemFiles, Names, Storage, Tail},
@@ -293,6 +293,32 @@ async fn a_follower_that_cannot_store_entries_does_not_pass_for_current() {
         disk.change(|disk| *disk = Conditions::default());
         until("it does not catch up", || follower.status_now().applied >= index).await;
         assert!(!follower.is_stalled() && !is_cut_off());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_has_missed_its_demotion_does_not_prevent_a_slow_election() {
+    for latency_ms in [600, 1200, 2000] {
+        let net = Net::default();
+        let (servers, files) = cluster(&net, 3).await;
+        let at = leader(&servers).unwrap();
+        let (slow, demoted) = ((at + 1) % 3, &servers[(at + 2) % 3]);
+        net.unplug(demoted.id());
+        demoted.shutdown().await;
+        servers[at].demote(demoted.id()).await.unwrap();
+        for server in [&servers[at], &servers[slow]] {
+            server.shutdown().await;
+        }
+        files[slow].change(|disk| disk.latency = Duration::from_millis(latency_ms));
+        let mut servers = Vec::new();
+        for (n, files) in (1..).zip(&files) {
+            servers.push(
+                start_configured(&net, n, files, DRIVER, |config| config.prevote = false).await.unwrap(),
+            );
+        }
+        until("no leader lasts", || servers.iter().all(|server| server.membership().voters().count() == 2))
+            .await;
+        until("nothing is committed", || leader(&servers).is_some()).await;
     }
 }
 

@@ -75,11 +75,22 @@ pub async fn start_with(
     format: u8,
     driver: Driver,
 ) -> Result<RaftHandle, StartError> {
+    start_configured(net, n, files, driver, |config| config.format = format).await
+}
+
+pub async fn start_configured(
+    net: &Net,
+    n: u8,
+    files: &MemFiles,
+    driver: Driver,
+    configure: impl FnOnce(&mut RaftConfig),
+) -> Result<RaftHandle, StartError> {
     let id = ServerId(n.into());
     let mut config = RaftConfig::new(id, peer(n), None);
-    (config.multiplier, config.segment_bytes, config.format) = (1, 64 << 10, format);
+    (config.multiplier, config.segment_bytes) = (1, 64 << 10);
     (config.snapshot_threshold, config.trailing_logs) = (50, 10);
     config.snapshot_interval = Duration::from_millis(100);
+    configure(&mut config);
     let storage = Storage { files: Arc::new(files.clone()), dir: "/raft".into(), driver };
     let tasks = Tasks::new(Shutdown::new());
     let seed = RngSeed::fixed(n.into());
