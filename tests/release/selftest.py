@@ -67,10 +67,13 @@ class Mutants(unittest.TestCase):
 
 
 class Sweeps(unittest.TestCase):
-    def test_the_batches_run_each_seed_once(self) -> None:
-        session = mock.Mock(seed=7, **{"run.return_value": "test result: ok. 1 passed"})
-        checks.sweep(session, 450, "a", "b")
-        batches = [(call.args[-1], int(call.kwargs["PRAETOR_SIM_FIRST_SEED"]), int(call.kwargs["PRAETOR_SIM_SEEDS"])) for call in session.run.mock_calls]
+    def test_the_batches_run_each_seed_once_also_after_a_failure(self) -> None:
+        passed = "test result: ok. 1 passed"
+        session = mock.Mock(seed=7, **{"run.side_effect": ["", passed, pages.Failure(), *[passed] * 4]})
+        self.assertRaisesRegex(pages.Failure, "failed: a from seed 207;", checks.sweep, session, 450, "a", "b")
+        build, *runs = session.run.mock_calls
+        self.assertEqual(build.args[-1], "--no-run")
+        batches = [(call.args[-1], int(call.kwargs["PRAETOR_SIM_FIRST_SEED"]), int(call.kwargs["PRAETOR_SIM_SEEDS"])) for call in runs]
         self.assertEqual(batches, [(test, *batch) for test in "ab" for batch in ((7, 200), (207, 200), (407, 50))])
 
 
