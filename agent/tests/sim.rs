@@ -184,7 +184,7 @@ fn requests_go_on_beside_a_broken_link_to_the_leader() {
 
 #[test]
 fn health_stays_true_during_an_incident() {
-    sweep(INCIDENTS, &[13, 14, 15, 16]);
+    sweep(INCIDENTS, &[13, 14, 15, 16, 17, 18]);
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn missed_changes_of_health_are_written_within_seconds() {
 
 #[test]
 fn health_stays_true_among_all_faults() {
-    sweep(HEALTH, &[234_633_625, 234_633_656, 439_898_941, 439_899_213]);
+    sweep(HEALTH, &[234_633_625, 234_633_656, 424_601_220, 439_898_941, 439_899_213]);
 }
 
 #[test]

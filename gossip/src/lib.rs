@@ -50,6 +50,7 @@ pub use membership::{
 pub use meta::{CLONE_TAG, MemberError};
 pub use pool_id::PoolId;
 pub use seal::{OpenError, STREAM_BYTES_MAX, StreamBinding, StreamReader};
+pub use suspicion::Evidence;
 pub use sync::KeyringAction;
 pub use timing::Timing;
 pub use user::{EventTooLarge, USER_EVENT_BYTES_MAX, UserEvent};

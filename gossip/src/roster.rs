@@ -7,7 +7,7 @@
 //! A new name at a known address is a rename if the node ID matches. Otherwise another machine has reused the address.
 
 use crate::{
-    MemberEvent, NameConflict, NodeId,
+    Evidence, MemberEvent, NameConflict, NodeId,
     identity::AddrKey,
     meta::Meta,
     ring::Ring,
@@ -52,8 +52,8 @@ pub(crate) struct Node {
     forced_version: u32,
     /// Whether this instance of the member is excluded because it belongs to another cluster.
     pub(crate) excluded: bool,
-    /// The local member declared it failed, and has not heard that from any other.
-    pub(crate) unconfirmed: bool,
+    /// Meaningful only while the member is failed.
+    pub(crate) evidence: Evidence,
     /// When the member last went up or down.
     pub(crate) since: Stamp,
 }
@@ -76,7 +76,7 @@ impl Node {
             forced: false,
             forced_version: 0,
             excluded: false,
-            unconfirmed: false,
+            evidence: Evidence::Shared,
             since: Stamp::of(since),
         }
     }
@@ -305,7 +305,7 @@ impl Roster {
             let former = node.meta.take_if(|_| !node.id.same_member(&new));
             node.id = new;
             node.incarnation = 0;
-            (node.left, node.forced, node.excluded, node.unconfirmed) = (false, false, false, false);
+            (node.left, node.forced, node.excluded, node.evidence) = (false, false, false, Evidence::Shared);
             former
         });
         if let Some(meta) = former.flatten() {
@@ -405,13 +405,19 @@ impl Roster {
         }
     }
 
-    /// Records whether anybody else has seen the failure of `id`.
-    pub(crate) fn set_confirmed(&mut self, id: &NodeId, is_confirmed: bool) {
+    pub(crate) fn set_evidence(&mut self, id: &NodeId, evidence: Evidence) {
         // Tables can share memory, which a mutable borrow ends.
-        if self.run(id).is_some_and(|n| !n.active && n.unconfirmed == is_confirmed)
+        if self.run(id).is_some_and(|n| !n.active && n.evidence != evidence)
             && let Some(node) = self.nodes.get_mut(&id.key())
         {
-            node.unconfirmed = !is_confirmed;
+            node.evidence = evidence;
+        }
+    }
+
+    /// Records that another member lists `id` as failed too.
+    pub(crate) fn corroborate(&mut self, id: &NodeId) {
+        if self.run(id).is_some_and(|n| n.evidence == Evidence::Own) {
+            self.set_evidence(id, Evidence::Reported);
         }
     }
 

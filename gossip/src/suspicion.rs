@@ -4,6 +4,17 @@ use crate::{NodeId, Timing};
 use foca::Incarnation;
 use std::time::Duration;
 
+/// Why the local member lists another one as failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Evidence {
+    /// Only the local member has seen the failure.
+    Own,
+    /// Another member has declared the failure, possibly during a partition that has healed.
+    Reported,
+    /// The member did not refute a suspicion that the local member shared with others.
+    Shared,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Suspicion {
     pub(crate) incarnation: Incarnation,

@@ -10,6 +10,7 @@ const LATE_AFTER: Duration = Duration::from_secs(5);
 /// It stays late until it lags by less than this, so that it has little left to apply when it answers reads again.
 const LATE_UNTIL: Duration = Duration::from_secs(1);
 /// After a longer silence, the messages that arrive for this long may have waited in the network, so their commit index may be old.
+/// Heartbeats are at most 140 ms apart, so a follower that only hears messages between such silences never counts as current.
 const BACKLOG: Duration = Duration::from_secs(1);
 
 /// A follower's observations of the leader's commit index.

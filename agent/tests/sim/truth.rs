@@ -56,6 +56,8 @@ enum Incident {
     LeaderWithoutGossipOrDescriptors,
     /// A follower without gossip lists a client as failed, and begins to lead as its port opens.
     FollowerReturnsAsLeader,
+    /// Some other hosts are cut off together, and return while they gossip that a client has failed.
+    MinorityReturns,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,7 +68,7 @@ pub enum Failure {
     Maintenance,
 }
 
-const INCIDENTS: [Incident; 8] = [
+const INCIDENTS: [Incident; 9] = [
     Incident::FullDisks,
     Incident::Reloads,
     Incident::LeaderWithoutGossip,
@@ -75,6 +77,7 @@ const INCIDENTS: [Incident; 8] = [
     Incident::Restore,
     Incident::LeaderWithoutGossipOrDescriptors,
     Incident::FollowerReturnsAsLeader,
+    Incident::MinorityReturns,
 ];
 const OTHER_FAILURES: [Failure; 3] = [Failure::FailingCheck, Failure::Silence, Failure::Maintenance];
 
@@ -138,17 +141,20 @@ pub fn take_lock(world: &World, node: &str) -> Command {
     Command::Batch(vec![Command::SessionCreate(Box::new(session)), lock(node, &id)])
 }
 
-/// Keeps the `clients` healthy until the server `at` lists one of them as failed.
+/// Keeps the `clients` healthy until the host `at` lists one of them as failed.
 async fn await_false_failure(world: &World, at: usize, clients: &[usize]) {
-    let (server, begun) = (world.agent(at).expect("it runs"), Instant::now());
-    let is_failed_client =
-        |member: &Member| member.status == MemberStatus::Failed && member.server().is_none();
-    while !server.gossip().members().iter().any(is_failed_client) {
+    let (agent, begun) = (world.agent(at).expect("it runs"), Instant::now());
+    let is_failed_client = |member: &Member| {
+        member.status == MemberStatus::Failed
+            && clients.iter().any(|at| member.name == world.name(*at).as_str())
+    };
+    while !agent.gossip().members().iter().any(is_failed_client) {
         assert!(begun.elapsed() < DURATION, "a member without gossip declares the others failed");
         for &client in clients {
             report(world, client, status::PASSING).await;
         }
-        sleep(STEP).await;
+        // A verdict is gossiped for less than a step.
+        sleep(STEP / 25).await;
     }
 }
 
@@ -199,21 +205,33 @@ async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Sto
                 .await
                 .expect("a transfer");
         }
+        Incident::MinorityReturns => {
+            let (minority, majority): (Vec<_>, Vec<_>) =
+                world.all().into_iter().partition(|at| !servers.contains(at) && !clients.contains(at));
+            let pairs = minority.iter().flat_map(|a| majority.iter().map(|b| (world.ip(*a), world.ip(*b))));
+            let links: Vec<_> = pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect();
+            world.net.cut(&links);
+            await_false_failure(world, minority[0], clients).await;
+            world.net.mend(&links);
+        }
         Incident::Restore => restore_from(world, &world.leader(PRIMARY).expect("it is healed"), backup).await,
     }
 }
 
 /// Causes the incident and the failure that `seed` selects, and checks both invariants until the incident ends.
 pub async fn during_incident(world: &Arc<World>, seed: u64, rng: &mut impl RngExt) {
-    // Sixteen consecutive seeds pair each incident with a death, and with one other failure.
+    // Eighteen consecutive seeds pair each incident with a death, and with one other failure.
     let (round, position) = (seed as usize / INCIDENTS.len(), seed as usize % INCIDENTS.len());
     let incident = INCIDENTS[position];
     let failure = if round % 2 == 0 { Failure::Death } else { OTHER_FAILURES[(round / 2 + position) % 3] };
     for n in 3..=rng.random_range(3..6) {
         world.add(format!("c{n}"), PRIMARY, None);
     }
-    heal(world).await;
     let clients = world.find(|host| !host.is_server);
+    for n in (1..=3).filter(|_| incident == Incident::MinorityReturns) {
+        world.add(format!("m{n}"), PRIMARY, None);
+    }
+    heal(world).await;
     let victim = *clients.choose(rng).expect("clients");
     let backup = (*world.leader(PRIMARY).expect("it is healed").state()).clone();
     deploy(world, &clients).await;

@@ -9,7 +9,7 @@ use crate::{
     keyring, retry, target, tasks,
 };
 use bytes::Bytes;
-use gossip::{Core, CoreConfig, Counters, EventTooLarge, Key, Keyring, MemberEvent, UserEvent};
+use gossip::{Core, CoreConfig, Counters, EventTooLarge, Evidence, Key, Keyring, MemberEvent, UserEvent};
 use parking_lot::Mutex;
 use runtime::{Net, RngSeed, Tasks, WallClock};
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
@@ -378,9 +378,9 @@ impl GossipHandle {
     pub fn stats(&self) -> Vec<(&'static str, String)> {
         self.driver.stats()
     }
-    /// See [`Core::is_failure_confirmed`].
-    pub fn is_failure_confirmed(&self, name: &str) -> Option<bool> {
-        self.driver.with_core(|core, _| core.is_failure_confirmed(name))
+    /// See [`Core::failure_evidence`].
+    pub fn failure_evidence(&self, name: &str) -> Option<Evidence> {
+        self.driver.with_core(|core, _| core.failure_evidence(name))
     }
     /// See [`Core::challenge_failure`].
     pub fn challenge_failure(&self, name: &str) {

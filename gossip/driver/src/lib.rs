@@ -28,7 +28,8 @@ pub use error::{
     StartError,
 };
 pub use gossip::{
-    CLONE_TAG, Counters, EventTooLarge, Key, KeyError, Keyring, MemberError, MemberEvent, Timing, UserEvent,
+    CLONE_TAG, Counters, EventTooLarge, Evidence, Key, KeyError, Keyring, MemberError, MemberEvent, Timing,
+    UserEvent,
 };
 pub use handle::{GossipHandle, Strangers};
 pub use keyring::{KeyringError, KeyringOp, KeyringResponse};

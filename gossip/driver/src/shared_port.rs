@@ -199,7 +199,10 @@ impl SharedPort {
     ) -> Result<(), ExchangeError> {
         let (id, header) = match read_head(stream).await {
             // The leader and TCP checks test the port by connecting and closing.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                tracing::debug!(%from, "gossip stream closed before its first message");
+                return Ok(());
+            }
             head => head.map_err(ExchangeError::Read)?,
         };
         drop(unrouted);

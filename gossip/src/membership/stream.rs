@@ -378,6 +378,7 @@ impl Core {
             if let Some(suspicion) = self.suspicions.get_mut(&e.id) {
                 suspicion.is_failed_elsewhere = true;
             }
+            self.roster.corroborate(&e.id);
         }
         for update in &quiet {
             self.update(now, update, false);

@@ -1,7 +1,7 @@
 //! Membership updates: alive, suspect and down.
 
 use super::{Core, Leave};
-use crate::{NodeId, packet::Item, packet::Packet, roster::Record, suspicion::Suspicion};
+use crate::{Evidence, NodeId, packet::Item, packet::Packet, roster::Record, suspicion::Suspicion};
 use foca::{Identity as _, Incarnation, Member, State};
 use rand::RngExt as _;
 use std::time::Duration;
@@ -13,6 +13,8 @@ const CONFIRMED_SUSPECTS_MAX: usize = 256;
 const FINAL_PING_SENDERS: usize = 64;
 /// How many last-chance pings a member sends to a suspect, one probe timeout apart, before declaring it failed.
 const FINAL_PINGS: u32 = 3;
+/// About this many members tell a member of its failure, if the pool has not suspected it before.
+const VERDICT_SENDERS: usize = 8;
 
 impl Core {
     /// Applies `update` if it overrides the member's known state (SWIM, section 4.2). With `spread`, also gossips it.
@@ -41,11 +43,13 @@ impl Core {
             (Some((.., held)), State::Alive) => incarnation > held,
         };
         if state == State::Down {
-            self.roster.set_confirmed(&id, true);
+            self.roster.corroborate(&id);
         }
         if !is_new {
             return;
         }
+        let is_hearsay = state == State::Down
+            && self.suspicions.get(&id).is_none_or(|s| now < s.start() + self.timing.probe_interval);
         if let Some((old, was_active, _)) = known.filter(|(old, ..)| *old != id) {
             self.forget_run(&old);
             // Record the member's new identity, unless a failed member is rejoining. In that case `renamed` would emit a second failure
@@ -72,11 +76,25 @@ impl Core {
             return;
         }
         self.roster.observe_incarnation(&id, incarnation);
+        if is_hearsay {
+            self.doubt_failure(id);
+        }
         if state == State::Suspect {
             self.start_suspicion(now, id, incarnation);
         }
         if spread {
             self.spread(update);
+        }
+    }
+
+    /// Handles a verdict that `id` had no time to refute to this member. If it is alive, it must learn of it soon, because nobody sends to
+    /// a failed member.
+    fn doubt_failure(&mut self, id: NodeId) {
+        self.roster.set_evidence(&id, Evidence::Reported);
+        if self.roster.run(&id).is_some_and(|node| !node.left)
+            && self.rng.random_range(0..self.members_alive().max(1)) < VERDICT_SENDERS
+        {
+            self.send(id.addr(), &Packet::Dead { dst: id });
         }
     }
 
@@ -169,7 +187,7 @@ impl Core {
                 let is_shared = self.suspicions.len() > CONFIRMED_SUSPECTS_MAX
                     || self.suspicions.get(&id).is_some_and(|s| s.has_accuser_besides(&self.id()));
                 self.update(now, &Member::new(id, incarnation, State::Down), is_confirmed);
-                self.roster.set_confirmed(&id, is_shared);
+                self.roster.set_evidence(&id, if is_shared { Evidence::Shared } else { Evidence::Own });
                 self.send_message(id, foca::Message::TurnUndead);
             } else if let Some(suspicion) = self.suspicions.get_mut(&id) {
                 let silent = suspicion.ping_deadline.take_if(|at| *at <= now).is_some();
@@ -202,10 +220,11 @@ impl Core {
             && self.suspicions.get(id).is_some_and(|s| s.has_sole_accuser(&self.id()))
     }
 
-    /// Whether another member has confirmed the failure of the member `name`. Returns `None` unless it is listed as failed.
-    pub fn is_failure_confirmed(&self, name: &str) -> Option<bool> {
+    /// Why the member `name` is listed as failed. Returns `None` if it is not.
+    pub fn failure_evidence(&self, name: &str) -> Option<Evidence> {
         let record = self.roster.by_name(name).filter(|r| r.status == MemberStatus::Failed)?;
-        Some(self.roster.run(&record.id()).is_none_or(|node| !node.unconfirmed))
+        // Without a node, another member has taken the address, so this one cannot be alive there.
+        Some(self.roster.run(&record.id()).map_or(Evidence::Shared, |node| node.evidence))
     }
 
     /// Tells the member `name` that it is listed as failed. If it is alive, it rejoins and answers with its new identity.
@@ -313,6 +332,11 @@ mod tests {
         }
     }
 
+    fn packets_to_first(core: &mut Core) -> usize {
+        let outputs = std::iter::from_fn(|| core.poll_output());
+        outputs.filter(|o| matches!(o, Output::Send { to, .. } if *to == id(0).addr())).count()
+    }
+
     fn failed_after(evidence: impl Fn(&mut Core)) -> Core {
         // A pool of two takes no confirmations.
         let mut core = suspecting(2);
@@ -326,12 +350,42 @@ mod tests {
 
     #[test]
     fn only_another_member_confirms_a_failure() {
-        assert_eq!(failed_after(|core| core.confirm(id(0), 0, id(1))).is_failure_confirmed("m0"), Some(true));
+        let shared = failed_after(|core| core.confirm(id(0), 0, id(1)));
+        assert_eq!(shared.failure_evidence("m0"), Some(Evidence::Shared));
         let refused = |core: &mut Core| core.suspicions.get_mut(&id(0)).unwrap().refuse(&core.timing, 2);
         for mut core in [failed_after(|_| ()), failed_after(refused)] {
-            assert_eq!(core.is_failure_confirmed("m0"), Some(false));
+            assert_eq!(core.failure_evidence("m0"), Some(Evidence::Own));
             core.update(Duration::from_secs(61), &Member::new(id(0), 0, State::Down), true);
-            assert_eq!(core.is_failure_confirmed("m0"), Some(true));
+            assert_eq!(core.failure_evidence("m0"), Some(Evidence::Reported));
+        }
+    }
+
+    #[test]
+    fn a_state_exchange_corroborates_a_failure() {
+        let (mut core, now) = (failed_after(|_| ()), Duration::from_secs(61));
+        let response = failed_after(|_| ()).sync_request(now, false);
+        core.sync_answered(now, &response).unwrap();
+        assert_eq!(core.failure_evidence("m0"), Some(Evidence::Reported));
+    }
+
+    #[test]
+    fn a_member_is_told_of_a_verdict_that_it_had_no_time_to_refute() {
+        for (ms, is_refuted, evidence) in [
+            (999, false, Evidence::Reported),
+            (1000, false, Evidence::Shared),
+            (1000, true, Evidence::Reported),
+        ] {
+            let (mut core, now) = (suspecting(2), Duration::from_millis(ms));
+            core.roster.learn(Meta::new(id(0), 1, false, "m0".into(), &[].into()).unwrap());
+            if is_refuted {
+                core.update(now, &Member::new(id(0), 1, State::Alive), true);
+            }
+            // Gossip repeats a verdict.
+            for _ in 0..2 {
+                core.update(now, &Member::new(id(0), 0, State::Down), true);
+            }
+            assert_eq!(core.failure_evidence("m0"), Some(evidence), "{ms} {is_refuted}");
+            assert_eq!(packets_to_first(&mut core), usize::from(evidence == Evidence::Reported));
         }
     }
 
@@ -353,7 +407,10 @@ mod tests {
             let mut core = failed_after(|_| ());
             for state in states {
                 core.update(Duration::from_secs(61), &Member::new(id(0).with_bump(2), 0, *state), true);
-                assert_eq!(core.is_failure_confirmed("m0"), (*state == State::Down).then_some(true));
+                assert_eq!(
+                    core.failure_evidence("m0"),
+                    (*state == State::Down).then_some(Evidence::Reported)
+                );
             }
         }
     }
@@ -363,8 +420,7 @@ mod tests {
         let packets = |core: &mut Core| {
             core.outputs.clear();
             core.challenge_failure("m0");
-            let outputs = std::iter::from_fn(|| core.poll_output());
-            outputs.filter(|o| matches!(o, Output::Send { to, .. } if *to == id(0).addr())).count()
+            packets_to_first(core)
         };
         let mut core = failed_after(|_| ());
         assert_eq!(packets(&mut core), 2);

@@ -1,5 +1,6 @@
 //! Decides which failures wait before the leader marks them, so that a healthy member can refute its failure first.
 
+use crate::members::Evidence;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -11,10 +12,13 @@ use types::{
     names::fold,
 };
 
-/// The wait for a failure that no other member has confirmed.
-const UNCONFIRMED_WAIT: Duration = Duration::from_secs(10);
-/// The wait for a confirmed failure from before the term. This server may have been cut off together with those who confirmed it.
-const INHERITED_WAIT: Duration = Duration::from_secs(2);
+// A challenge is answered directly, so the waits do not depend on the intervals of gossip.
+/// The wait for a failure that only this server has seen.
+const OWN_WAIT: Duration = Duration::from_secs(10);
+/// The wait for a failure that others have seen, possibly during a partition.
+const REPORTED_WAIT: Duration = Duration::from_secs(2);
+/// Maximum challenges at once. More could fill the socket's buffer, which would drop probes.
+const CHALLENGES_MAX: usize = 128;
 
 /// A partition and a case-folded name.
 pub(crate) type Node = (Tenancy, Str);
@@ -23,13 +27,25 @@ pub(crate) type Node = (Tenancy, Str);
 struct Doubt {
     /// When the leader first wanted to mark the node.
     since: Instant,
-    is_confirmed: bool,
+    evidence: Evidence,
+    challenged: Option<Instant>,
+}
+
+/// What to do with a node that gossip listed as failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    Mark,
+    /// Reconcile it again soon.
+    Retry,
+    /// Leave it until the leader trusts its member list again.
+    Hold,
 }
 
 /// The failures in doubt during one term.
 #[derive(Default, Debug)]
 pub(crate) struct Doubts {
-    /// The members that this server listed as failed before it led, until they need no marking.
+    /// The members that this server listed as failed before it led, until they need no marking. It may have been cut off together with
+    /// those who confirmed the failures.
     inherited: BTreeSet<Node>,
     open: BTreeMap<Node, Doubt>,
 }
@@ -41,13 +57,29 @@ impl Doubts {
     }
 
     /// Notes that the leader wants to mark `node` as failed. Returns whether that raises a new doubt.
-    pub(crate) fn examine(&mut self, node: &Node, is_confirmed: bool, now: Instant) -> bool {
+    pub(crate) fn examine(&mut self, node: &Node, evidence: Evidence, now: Instant) -> bool {
         let earlier = self.open.remove(node);
-        let is_in_doubt = !is_confirmed || self.inherited.contains(node);
+        let is_in_doubt = evidence != Evidence::Shared || self.inherited.contains(node);
         if is_in_doubt {
-            self.open.insert(node.clone(), Doubt { since: earlier.map_or(now, |d| d.since), is_confirmed });
+            let (since, challenged) = earlier.map_or((now, None), |doubt| (doubt.since, doubt.challenged));
+            self.open.insert(node.clone(), Doubt { since, evidence, challenged });
         }
         is_in_doubt && earlier.is_none()
+    }
+
+    /// Chooses which of `nodes` to challenge now: those in doubt whose last challenge is the oldest.
+    pub(crate) fn challenge<'n>(
+        &mut self,
+        nodes: impl Iterator<Item = &'n Node>,
+        now: Instant,
+    ) -> Vec<&'n Node> {
+        let mut chosen: Vec<_> = nodes.filter(|node| self.open.contains_key(node)).collect();
+        chosen.sort_by_cached_key(|node| self.open[node].challenged);
+        chosen.truncate(CHALLENGES_MAX);
+        for node in &chosen {
+            self.open.entry((*node).clone()).and_modify(|doubt| doubt.challenged = Some(now));
+        }
+        chosen
     }
 
     /// Notes that `node` has no failure to mark.
@@ -61,18 +93,19 @@ impl Doubts {
         self.open.retain(|node, _| is_pending(node));
     }
 
-    pub(crate) fn contains(&self, node: &Node) -> bool {
-        self.open.contains_key(node)
-    }
-
-    /// Whether `node` still has time to refute its failure.
-    pub(crate) fn awaits_refutation(&self, node: &Node, now: Instant) -> bool {
-        let wait = |doubt: &Doubt| if doubt.is_confirmed { INHERITED_WAIT } else { UNCONFIRMED_WAIT };
-        self.open.get(node).is_some_and(|doubt| now < doubt.since + wait(doubt))
+    /// Decides about `node`. `is_failed` says whether gossip still lists it as failed, and `is_trusted` whether that list can be trusted.
+    pub(crate) fn step(&self, node: &Node, is_failed: bool, is_trusted: bool, now: Instant) -> Step {
+        let wait = |doubt: &Doubt| if doubt.evidence == Evidence::Own { OWN_WAIT } else { REPORTED_WAIT };
+        match self.open.get(node) {
+            _ if !is_failed => Step::Retry,
+            Some(doubt) if !is_trusted || now < doubt.since + wait(doubt) => Step::Retry,
+            _ if is_trusted => Step::Mark,
+            _ => Step::Hold,
+        }
     }
 
     /// Whether the other members confirm all failures that the leader sees, which shows that its gossip over UDP works.
     pub(crate) fn are_all_confirmed(&self) -> bool {
-        self.open.values().all(|doubt| doubt.is_confirmed)
+        self.open.values().all(|doubt| doubt.evidence != Evidence::Own)
     }
 }

@@ -32,7 +32,7 @@ mod zones;
 
 pub use autopilot::{Action, DISK_TAG, MembershipView, RemoveReason, plan_membership, server_id};
 pub use config::LeaderConfig;
-pub use members::{MemberEvent, Members, ReachesGossip};
+pub use members::{Evidence, MemberEvent, Members, ReachesGossip};
 pub use membership::{Membership, MembershipError, RaftServer, ServerHealth, ServerId};
 pub use reconcile::plan_member;
 pub use report::{ServerFacts, report};

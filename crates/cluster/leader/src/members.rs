@@ -24,8 +24,8 @@ pub trait Members: Send + Sync + 'static {
         true
     }
 
-    /// Whether another member has confirmed the failure of `member`. Returns `None` if it has changed since the snapshot.
-    fn is_failure_confirmed(&self, member: &Member) -> Option<bool>;
+    /// Why `member` is listed as failed. Returns `None` if it has changed since the snapshot.
+    fn failure_evidence(&self, member: &Member) -> Option<Evidence>;
 
     /// Asks a failed `member` to rejoin, in case it is alive.
     fn challenge_failure(&self, member: &Member);
@@ -36,11 +36,22 @@ impl<F: Fn() -> Arc<Vec<Member>> + Send + Sync + 'static> Members for F {
         self()
     }
 
-    fn is_failure_confirmed(&self, _member: &Member) -> Option<bool> {
-        Some(true)
+    fn failure_evidence(&self, _member: &Member) -> Option<Evidence> {
+        Some(Evidence::Shared)
     }
 
     fn challenge_failure(&self, _member: &Member) {}
+}
+
+/// Why this server lists a member as failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Evidence {
+    /// Only this server has seen the failure.
+    Own,
+    /// Another member has declared the failure, possibly during a partition that has healed.
+    Reported,
+    /// The member did not refute a suspicion that this server shared with others.
+    Shared,
 }
 
 /// Finds out whether this server reaches a gossip port. Returns `None` if it has no file descriptor to try with.

@@ -3,6 +3,7 @@
 use super::{Duties, Halt};
 use crate::{
     claims::Gone,
+    doubts::{Node, Step},
     isolation::{Verdict, Witness, witnesses},
     membership::MembershipError,
 };
@@ -30,60 +31,57 @@ impl<R> Duties<'_, R> {
         examined: &BTreeMap<Str, Gone>,
         failing: BTreeSet<Str>,
     ) -> Result<BTreeSet<Str>, Halt> {
-        let outdated = self.examine_failures(owner, pool, examined.keys(), &failing);
+        let node = |name: &Str| (owner.clone(), name.clone());
+        for name in examined.keys().filter(|name| !failing.contains(*name)) {
+            self.doubts.clear(&node(name));
+        }
+        if failing.is_empty() {
+            return Ok(failing);
+        }
+        let failed = pool.iter().filter(|m| m.status == MemberStatus::Failed && m.tenancy() == *owner);
+        let failed =
+            failed.map(|m| (node(&fold(&m.name)), m)).filter(|((_, name), _)| failing.contains(name));
+        let failed: BTreeMap<_, _> = failed.collect();
+        // The pool of a single server may have nobody to confirm a failure.
+        if self.membership.servers().len() > 1 && !faults::on(faults::Fault::IsolatedLeaderFailsAll) {
+            self.examine_failures(&failed);
+        }
         // A leader that holds failures tests its link in `release_failures`.
-        let is_trusted =
-            failing.is_empty() || (!self.isolation.is_holding() && self.trusts_failures().await?);
-        let (mut held, now) = (BTreeSet::new(), Instant::now());
+        let is_trusted = !self.isolation.is_holding() && self.trusts_failures().await?;
+        let mut held = BTreeSet::new();
         for (name, gone) in examined.iter().filter(|(name, _)| failing.contains(*name)) {
-            let node = (owner.clone(), name.clone());
-            if !is_trusted || outdated.contains(name) || self.doubts.awaits_refutation(&node, now) {
-                held.insert(name.clone());
-                if outdated.contains(name) || self.doubts.contains(&node) {
-                    self.refused.entry(node.0).or_default().insert(node.1, gone.clone());
+            // The member may have rejoined during that test.
+            let is_failed =
+                failed.get(&node(name)).is_none_or(|m| self.members.failure_evidence(m).is_some());
+            match self.doubts.step(&node(name), is_failed, is_trusted, Instant::now()) {
+                Step::Mark => continue,
+                Step::Retry => {
+                    self.refused.entry(owner.clone()).or_default().extend([(name.clone(), gone.clone())]);
                 }
+                Step::Hold => {}
             }
+            held.insert(name.clone());
         }
         Ok(held)
     }
 
-    /// Updates the doubts, and challenges the members in doubt. Returns the `failing` nodes that have changed since `pool` was read.
-    fn examine_failures<'n>(
-        &mut self,
-        owner: &Tenancy,
-        pool: &[Member],
-        examined: impl Iterator<Item = &'n Str>,
-        failing: &BTreeSet<Str>,
-    ) -> BTreeSet<Str> {
-        for name in examined.filter(|name| !failing.contains(*name)) {
-            self.doubts.clear(&(owner.clone(), name.clone()));
-        }
-        let (mut outdated, mut new) = (BTreeSet::new(), Vec::new());
-        // The pool of a single server may have nobody to confirm a failure.
-        if failing.is_empty()
-            || self.membership.servers().len() < 2
-            || faults::on(faults::Fault::IsolatedLeaderFailsAll)
-        {
-            return outdated;
-        }
-        let failed = pool.iter().filter(|m| m.status == MemberStatus::Failed && m.tenancy() == *owner);
-        for member in failed.filter(|member| failing.contains(&fold(&member.name))) {
-            let node = (owner.clone(), fold(&member.name));
-            let Some(is_confirmed) = self.members.is_failure_confirmed(member) else {
-                self.doubts.clear(&node);
-                outdated.insert(node.1);
-                continue;
-            };
-            new.extend(self.doubts.examine(&node, is_confirmed, Instant::now()).then_some(&member.name));
-            if self.doubts.contains(&node) {
-                self.members.challenge_failure(member);
+    /// Updates the doubts, and challenges members in doubt.
+    fn examine_failures(&mut self, failed: &BTreeMap<Node, &Member>) {
+        let (mut new, now) = (Vec::<&Member>::new(), Instant::now());
+        for (node, member) in failed {
+            match self.members.failure_evidence(member) {
+                Some(evidence) => new.extend(self.doubts.examine(node, evidence, now).then_some(*member)),
+                None => self.doubts.clear(node),
             }
         }
-        if let Some(member) = new.first() {
-            let (count, partition) = (new.len(), owner.partition());
+        for node in self.doubts.challenge(failed.keys(), now) {
+            self.members.challenge_failure(failed[node]);
+        }
+        if let Some(first) = new.first() {
+            let (member, count, tenancy) = (&first.name, new.len(), first.tenancy());
+            let partition = tenancy.partition();
             tracing::info!(%member, count, partition, "giving a failed member time to rejoin before marking it");
         }
-        outdated
     }
 
     /// Whether the failures in the member list are real. The leader asks now, because it may list clients as failed before any server.

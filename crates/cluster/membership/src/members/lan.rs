@@ -2,7 +2,7 @@
 
 use super::partitions::{admit, has_pools, merge};
 use arc_swap::ArcSwap;
-use gossip_driver::{GossipHandle, MemberEvent, UserEvent};
+use gossip_driver::{Evidence, GossipHandle, MemberEvent, UserEvent};
 use parking_lot::Mutex;
 use runtime::Tasks;
 use std::{
@@ -265,8 +265,12 @@ impl leader::Members for Members {
         self.0.forgotten.lock().iter().cloned().collect()
     }
 
-    fn is_failure_confirmed(&self, member: &Member) -> Option<bool> {
-        self.pool_that_lists(member)?.is_failure_confirmed(&member.name)
+    fn failure_evidence(&self, member: &Member) -> Option<leader::Evidence> {
+        Some(match self.pool_that_lists(member)?.failure_evidence(&member.name)? {
+            Evidence::Own => leader::Evidence::Own,
+            Evidence::Reported => leader::Evidence::Reported,
+            Evidence::Shared => leader::Evidence::Shared,
+        })
     }
 
     fn challenge_failure(&self, member: &Member) {
