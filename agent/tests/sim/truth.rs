@@ -23,7 +23,7 @@ use types::{
     PeerName, Str, Tenancy,
     command::Command,
     definition::{CheckDefinition, ServiceDefinition},
-    member::{Member, MemberStatus},
+    member::MemberStatus,
     query::{Query, QueryResult, ServiceLookup},
     record::{SERF_HEALTH, Session, status},
 };
@@ -141,21 +141,24 @@ pub fn take_lock(world: &World, node: &str) -> Command {
     Command::Batch(vec![Command::SessionCreate(Box::new(session)), lock(node, &id)])
 }
 
-/// Keeps the `clients` healthy until the host `at` lists one of them as failed.
-async fn await_false_failure(world: &World, at: usize, clients: &[usize]) {
-    let (agent, begun) = (world.agent(at).expect("it runs"), Instant::now());
-    let is_failed_client = |member: &Member| {
-        member.status == MemberStatus::Failed
-            && clients.iter().any(|at| member.name == world.name(*at).as_str())
-    };
-    while !agent.gossip().members().iter().any(is_failed_client) {
-        assert!(begun.elapsed() < DURATION, "a member without gossip declares the others failed");
+/// Keeps the `clients` healthy until `is_done`.
+async fn await_beside(world: &World, clients: &[usize], what: &str, is_done: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !is_done() {
+        assert!(begun.elapsed() < DURATION, "{what} takes too long");
         for &client in clients {
             report(world, client, status::PASSING).await;
         }
         // A verdict is gossiped for less than a step.
         sleep(STEP / 25).await;
     }
+}
+
+/// Whether the host `at` lists one of `hosts` as failed.
+fn lists_failure(world: &World, at: usize, hosts: &[usize]) -> bool {
+    let members = world.agent(at).expect("it runs").gossip().members();
+    let mut failed = members.iter().filter(|member| member.status == MemberStatus::Failed);
+    failed.any(|member| hosts.iter().any(|host| member.name == world.name(*host).as_str()))
 }
 
 async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Store) {
@@ -195,7 +198,7 @@ async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Sto
         }
         Incident::FollowerReturnsAsLeader => {
             block_gossip(follower, true);
-            await_false_failure(world, follower, clients).await;
+            await_beside(world, clients, "a false failure", || lists_failure(world, follower, clients)).await;
             world.net.open_ports();
             let successor = Some(world.host(follower, |host| host.id));
             world
@@ -210,9 +213,18 @@ async fn begin(world: &World, incident: Incident, clients: &[usize], backup: Sto
                 world.all().into_iter().partition(|at| !servers.contains(at) && !clients.contains(at));
             let pairs = minority.iter().flat_map(|a| majority.iter().map(|b| (world.ip(*a), world.ip(*b))));
             let links: Vec<_> = pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect();
-            world.net.cut(&links);
-            await_false_failure(world, minority[0], clients).await;
-            world.net.mend(&links);
+            let all = world.all();
+            // Their gossip counts only if the others have not declared them failed first.
+            for _ in 0..10 {
+                world.net.cut(&links);
+                let is_misled = || minority.iter().any(|at| lists_failure(world, *at, clients));
+                await_beside(world, clients, "a false failure", is_misled).await;
+                world.net.mend(&links);
+                let mended = Instant::now();
+                let is_whole =
+                    || mended.elapsed() > SYNC_BOUND && !all.iter().any(|at| lists_failure(world, *at, &all));
+                await_beside(world, clients, "a return", is_whole).await;
+            }
         }
         Incident::Restore => restore_from(world, &world.leader(PRIMARY).expect("it is healed"), backup).await,
     }
