@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use std::{
     cell::RefCell,
     fs::{self, File},
-    net::SocketAddr,
+    net::{SocketAddr, TcpStream},
     os::{
         linux::net::SocketAddrExt,
         unix::net::{SocketAddr as UnixAddr, UnixDatagram},
@@ -177,6 +177,17 @@ fn an_abstract_socket_is_notified_and_gets_startup_errors() -> Result<()> {
     manager.wait(&agent, "STATUS=failed to start: failed to setup node ID")?;
     agent.process = Some(Child::start(agent.command(&[], &[])?.env("NOTIFY_SOCKET", &variable))?);
     manager.wait(&agent, "READY=1")?;
+    Ok(())
+}
+
+#[test]
+fn a_test_of_the_gossip_port_causes_no_warning() -> Result<()> {
+    let mut agent = Agent::new()?;
+    agent.start(&[], &["-server", "-bootstrap", "-log-level", "debug"])?;
+    agent.answers()?;
+    drop(TcpStream::connect(agent.gossip)?);
+    agent.wait("the close", || agent.log().contains("gossip stream closed").then_some(()))?;
+    ensure!(!agent.log().contains("gossip stream refused"), "{}", agent.log());
     Ok(())
 }
 
