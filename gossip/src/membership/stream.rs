@@ -2,7 +2,7 @@
 
 use super::{Core, Leave, Output, joins::Via};
 use crate::{
-    Key, KeyError, NodeId, Refusal,
+    Evidence, Key, KeyError, NodeId, Refusal,
     meta::Meta,
     packet::{Item, Packet},
     seal::{OpenError, StreamBinding, StreamReader},
@@ -386,6 +386,7 @@ impl Core {
         for e in unknown {
             let since = now.saturating_sub(Duration::from_secs(u64::from(e.ago_s)));
             self.roster.gone(e.id, e.state == SyncState::Left, since);
+            self.roster.set_evidence(&e.id, Evidence::Reported);
         }
         for meta in records {
             self.learn_decoded(meta);

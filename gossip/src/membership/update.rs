@@ -13,7 +13,7 @@ const CONFIRMED_SUSPECTS_MAX: usize = 256;
 const FINAL_PING_SENDERS: usize = 64;
 /// How many last-chance pings a member sends to a suspect, one probe timeout apart, before declaring it failed.
 const FINAL_PINGS: u32 = 3;
-/// About this many members tell a member of its failure, if the pool has not suspected it before.
+/// About this many members tell a member of its failure, if it had no time to refute that to any of them.
 const VERDICT_SENDERS: usize = 8;
 
 impl Core {
@@ -49,7 +49,7 @@ impl Core {
             return;
         }
         let is_hearsay = state == State::Down
-            && self.suspicions.get(&id).is_none_or(|s| now < s.start() + self.timing.probe_interval);
+            && self.suspicions.get(&id).is_none_or(|s| now < s.start() + self.refutation_time());
         if let Some((old, was_active, _)) = known.filter(|(old, ..)| *old != id) {
             self.forget_run(&old);
             // Record the member's new identity, unless a failed member is rejoining. In that case `renamed` would emit a second failure
@@ -85,6 +85,11 @@ impl Core {
         if spread {
             self.spread(update);
         }
+    }
+
+    /// How long a suspicion must have lasted until a refutation would have reached this member.
+    fn refutation_time(&self) -> Duration {
+        self.timing.suspicion_bounds(self.members_alive()).1 / 2
     }
 
     /// Handles a verdict that `id` had no time to refute to this member. If it is alive, it must learn of it soon, because nobody sends to
@@ -361,11 +366,14 @@ mod tests {
     }
 
     #[test]
-    fn a_state_exchange_corroborates_a_failure() {
-        let (mut core, now) = (failed_after(|_| ()), Duration::from_secs(61));
-        let response = failed_after(|_| ()).sync_request(now, false);
-        core.sync_answered(now, &response).unwrap();
-        assert_eq!(core.failure_evidence("m0"), Some(Evidence::Reported));
+    fn a_state_exchange_only_reports_a_failure() {
+        let (core, now) = (failed_after(|_| ()), Duration::from_secs(61));
+        let request = core.sync_request(now, false);
+        // A peer that has seen the failure too, and one that has not known the member.
+        for mut peer in [failed_after(|_| ()), suspecting(0)] {
+            peer.handle_request(now, &request).unwrap();
+            assert_eq!(peer.failure_evidence("m0"), Some(Evidence::Reported));
+        }
     }
 
     #[test]

@@ -17,8 +17,6 @@ use types::{
 const OWN_WAIT: Duration = Duration::from_secs(10);
 /// The wait for a failure that others have seen, possibly during a partition.
 const REPORTED_WAIT: Duration = Duration::from_secs(2);
-/// Maximum challenges at once. More could fill the socket's buffer, which would drop probes.
-const CHALLENGES_MAX: usize = 128;
 
 /// A partition and a case-folded name.
 pub(crate) type Node = (Tenancy, Str);
@@ -28,7 +26,6 @@ struct Doubt {
     /// When the leader first wanted to mark the node.
     since: Instant,
     evidence: Evidence,
-    challenged: Option<Instant>,
 }
 
 /// What to do with a node that gossip listed as failed.
@@ -61,25 +58,9 @@ impl Doubts {
         let earlier = self.open.remove(node);
         let is_in_doubt = evidence != Evidence::Shared || self.inherited.contains(node);
         if is_in_doubt {
-            let (since, challenged) = earlier.map_or((now, None), |doubt| (doubt.since, doubt.challenged));
-            self.open.insert(node.clone(), Doubt { since, evidence, challenged });
+            self.open.insert(node.clone(), Doubt { since: earlier.map_or(now, |d| d.since), evidence });
         }
         is_in_doubt && earlier.is_none()
-    }
-
-    /// Chooses which of `nodes` to challenge now: those in doubt whose last challenge is the oldest.
-    pub(crate) fn challenge<'n>(
-        &mut self,
-        nodes: impl Iterator<Item = &'n Node>,
-        now: Instant,
-    ) -> Vec<&'n Node> {
-        let mut chosen: Vec<_> = nodes.filter(|node| self.open.contains_key(node)).collect();
-        chosen.sort_by_cached_key(|node| self.open[node].challenged);
-        chosen.truncate(CHALLENGES_MAX);
-        for node in &chosen {
-            self.open.entry((*node).clone()).and_modify(|doubt| doubt.challenged = Some(now));
-        }
-        chosen
     }
 
     /// Notes that `node` has no failure to mark.
@@ -93,6 +74,10 @@ impl Doubts {
         self.open.retain(|node, _| is_pending(node));
     }
 
+    pub(crate) fn contains(&self, node: &Node) -> bool {
+        self.open.contains_key(node)
+    }
+
     /// Decides about `node`. `is_failed` says whether gossip still lists it as failed, and `is_trusted` whether that list can be trusted.
     pub(crate) fn step(&self, node: &Node, is_failed: bool, is_trusted: bool, now: Instant) -> Step {
         let wait = |doubt: &Doubt| if doubt.evidence == Evidence::Own { OWN_WAIT } else { REPORTED_WAIT };
@@ -104,7 +89,7 @@ impl Doubts {
         }
     }
 
-    /// Whether the other members confirm all failures that the leader sees, which shows that its gossip over UDP works.
+    /// Whether the other members confirm all failures that the leader sees, which shows that it still hears them.
     pub(crate) fn are_all_confirmed(&self) -> bool {
         self.open.values().all(|doubt| doubt.evidence != Evidence::Own)
     }

@@ -5,6 +5,7 @@ use crate::{
     claims::Gone,
     doubts::{Node, Step},
     isolation::{Verdict, Witness, witnesses},
+    members::Evidence,
     membership::MembershipError,
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -21,6 +22,9 @@ use types::{
 
 /// A server that has answered Raft within this time is a witness.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+/// The leader pauses after this many challenges, so that they do not fill the socket's buffer and displace probes.
+const CHALLENGES_AT_ONCE: usize = 64;
+const CHALLENGE_PAUSE: Duration = Duration::from_millis(5);
 
 impl<R> Duties<'_, R> {
     /// Returns those of the `failing` nodes that must not be marked yet. The ones in doubt are reconciled again soon.
@@ -42,9 +46,8 @@ impl<R> Duties<'_, R> {
         let failed =
             failed.map(|m| (node(&fold(&m.name)), m)).filter(|((_, name), _)| failing.contains(name));
         let failed: BTreeMap<_, _> = failed.collect();
-        // The pool of a single server may have nobody to confirm a failure.
-        if self.membership.servers().len() > 1 && !faults::on(faults::Fault::IsolatedLeaderFailsAll) {
-            self.examine_failures(&failed);
+        if !faults::on(faults::Fault::IsolatedLeaderFailsAll) {
+            self.examine_failures(&failed).await;
         }
         // A leader that holds failures tests its link in `release_failures`.
         let is_trusted = !self.isolation.is_holding() && self.trusts_failures().await?;
@@ -66,16 +69,27 @@ impl<R> Duties<'_, R> {
     }
 
     /// Updates the doubts, and challenges members in doubt.
-    fn examine_failures(&mut self, failed: &BTreeMap<Node, &Member>) {
-        let (mut new, now) = (Vec::<&Member>::new(), Instant::now());
-        for (node, member) in failed {
-            match self.members.failure_evidence(member) {
-                Some(evidence) => new.extend(self.doubts.examine(node, evidence, now).then_some(*member)),
-                None => self.doubts.clear(node),
+    async fn examine_failures(&mut self, failed: &BTreeMap<Node, &Member>) {
+        let (mut new, mut challenges) = (Vec::<&Member>::new(), 0);
+        let is_single = self.membership.servers().len() < 2;
+        for (node, &member) in failed {
+            let evidence = match self.members.failure_evidence(member) {
+                // The pool of a single server may have nobody to confirm a failure.
+                Some(Evidence::Own) if is_single => Evidence::Shared,
+                Some(evidence) => evidence,
+                None => {
+                    self.doubts.clear(node);
+                    continue;
+                }
+            };
+            new.extend(self.doubts.examine(node, evidence, Instant::now()).then_some(member));
+            if self.doubts.contains(node) {
+                self.members.challenge_failure(member);
+                challenges += 1;
+                if challenges % CHALLENGES_AT_ONCE == 0 {
+                    tokio::time::sleep(CHALLENGE_PAUSE).await;
+                }
             }
-        }
-        for node in self.doubts.challenge(failed.keys(), now) {
-            self.members.challenge_failure(failed[node]);
         }
         if let Some(first) = new.first() {
             let (member, count, tenancy) = (&first.name, new.len(), first.tenancy());

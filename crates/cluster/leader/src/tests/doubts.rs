@@ -31,7 +31,7 @@ fn a_failure_waits_from_when_the_leader_first_meets_it() {
         let mut examine = |second| doubts.examine(&node(name), evidence, start + Duration::from_secs(second));
         assert_eq!([examine(100), examine(101)], [end > 0, false]);
         assert_eq!(end_of_wait(&doubts, &node(name), start), Some(end), "{name} {evidence:?}");
-        assert_eq!(doubts.are_all_confirmed(), evidence != Own);
+        assert_eq!((doubts.contains(&node(name)), doubts.are_all_confirmed()), (end > 0, evidence != Own));
         assert_eq!(end_of_wait(&doubts, &(Tenancy::new("other", ""), name.into()), start), Some(0));
     }
 }
@@ -59,20 +59,6 @@ fn only_a_current_failure_in_a_trusted_list_is_marked() {
         doubts.examine(&node("n1"), evidence, start);
         assert_eq!(doubts.step(&node("n1"), is_failed, is_trusted, start + Duration::from_secs(60)), step);
     }
-}
-
-#[test]
-fn many_members_in_doubt_are_challenged_in_turns() {
-    let (mut doubts, start) = (Doubts::default(), Instant::now());
-    let nodes: Vec<_> = (0..=256).map(|n| node(&format!("n{n}"))).collect();
-    let mut challenge = |second| {
-        let now = start + Duration::from_secs(second);
-        for (n, node) in nodes.iter().enumerate() {
-            doubts.examine(node, if n == 0 { Shared } else { Own }, now);
-        }
-        Vec::from_iter(doubts.challenge(nodes.iter(), now).into_iter().cloned())
-    };
-    assert_eq!([challenge(0), challenge(2), challenge(4)], [&nodes[1..129], &nodes[129..], &nodes[1..129]]);
 }
 
 #[test]
