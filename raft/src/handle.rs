@@ -319,9 +319,9 @@ impl RaftHandle {
         if published.role == Role::Stopped { published } else { status::update(&self.shared, &published) }
     }
 
-    /// Time since a leader was last heard from; `None` if none was since the start. On the leader it is zero, or the time since a
-    /// quorum last answered if that is overdue. While the disk keeps this server from following, or the leader is silent, it is at least
-    /// the time by which this server lags.
+    /// Time since a leader was last heard from; `None` if none was since the start. On a leader that has taken over it is zero, or
+    /// the time since a quorum last answered if that is overdue. While the disk keeps this server from following, or no other leader is
+    /// heard, it is at least the time by which this server lags.
     pub fn since_leader_contact(&self) -> Option<Duration> {
         status::since_leader_contact(&self.shared, &self.status.borrow())
     }

@@ -157,10 +157,11 @@ impl Heard {
 
 /// See [`crate::RaftHandle::since_leader_contact`].
 pub(crate) fn since_leader_contact(shared: &Shared, status: &RaftStatus) -> Option<Duration> {
-    if !status.is_leader() {
+    // A new leader may not have applied all acknowledged writes yet.
+    if !status.is_leader() || !shared.has_taken_over() {
         let silence = shared.heard.latest()?.elapsed();
-        // Without a leader, a server that lags no longer passes reads on.
-        let counts_lag = silence >= shared.confirm_limit || shared.refuses_data();
+        // Without another leader, a server that lags no longer passes reads on.
+        let counts_lag = silence >= shared.confirm_limit || shared.refuses_data() || status.is_leader();
         let age = if counts_lag { silence.max(lag(shared)) } else { silence };
         return (age < Duration::MAX).then_some(age);
     }
@@ -309,8 +310,10 @@ pub(crate) async fn run(shared: Arc<Shared>, out: watch::Sender<RaftStatus>) {
         };
         let status = update(&shared, &out.borrow());
         if status.is_leader() {
-            *shared.heard.quorum.lock() = status.last_contact;
-            *shared.lag.lock() = Lag::current_at(status.last_contact);
+            if shared.has_taken_over() {
+                *shared.heard.quorum.lock() = status.last_contact;
+                *shared.lag.lock() = Lag::current_at(status.last_contact);
+            }
             shared.candidacy.settle();
         }
         // What is decided counts, also where this server cannot apply it.

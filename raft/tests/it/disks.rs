@@ -297,6 +297,22 @@ async fn a_follower_that_cannot_store_entries_does_not_pass_for_current() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_pass_for_current_before_it_has_applied_its_log() {
+    let (servers, files) = cluster(&Net::default(), 1).await;
+    let written = servers[0].propose(set("last")).await.unwrap().0;
+    // The commit index of the last write is not on the disk yet.
+    let files = files[0].copy();
+    servers[0].shutdown().await;
+    files.change(|disk| disk.latency = Duration::from_secs(1));
+    let server = start(&Net::default(), 1, &files).await.unwrap();
+    until("it does not lead", || server.status().borrow().is_leader()).await;
+    assert!(server.status_now().applied < written);
+    assert_eq!(server.since_leader_contact(), None);
+    until("it does not become current", || server.since_leader_contact() == Some(Duration::ZERO)).await;
+    assert!(server.status_now().applied >= written);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_server_that_has_missed_its_demotion_does_not_prevent_a_slow_election() {
     for latency_ms in [600, 1200, 2000] {
         let net = Net::default();
