@@ -120,7 +120,8 @@ fn sweep(script: Script, regressions: &[u64]) -> (u64, Marks) {
 
 #[test]
 fn a_datacenter_keeps_its_promises() {
-    let (seeds, marks) = sweep(FAULTS, &[234_634_912, 281_185_708, 281_185_857, 783_578_807, 783_580_044]);
+    let (seeds, marks) =
+        sweep(FAULTS, &[234_634_912, 281_185_708, 281_185_857, 527_373_953, 783_578_807, 783_580_044]);
     let missed: Vec<_> = MARKS.iter().filter(|mark| !marks.contains_key(mark)).collect();
     assert!(seeds < SWEEP_SEEDS || missed.is_empty(), "{seeds} seeds never reached {missed:?}");
 }
@@ -194,7 +195,10 @@ fn missed_changes_of_health_are_written_within_seconds() {
 
 #[test]
 fn health_stays_true_among_all_faults() {
-    sweep(HEALTH, &[234_633_625, 234_633_656, 424_601_220, 439_898_941, 439_899_213]);
+    sweep(
+        HEALTH,
+        &[234_633_625, 234_633_656, 424_600_967, 424_600_980, 424_601_220, 439_898_941, 439_899_213],
+    );
 }
 
 #[test]

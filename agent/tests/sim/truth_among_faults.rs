@@ -39,8 +39,10 @@ const SETTLE: Duration = Duration::from_secs(15);
 /// The same until it is listed again. Gossip retries a failed member about every 30 s.
 const RETURN_BOUND: Duration = Duration::from_secs(75);
 
-/// How much longer a dead host may stay if no running agent remembers it.
+/// How much longer a dead host may stay if the leader has forgotten it, as after a restart.
 const FORGOTTEN_BOUND: Duration = Duration::from_secs(60);
+/// From when the leader learns of such a host until it has marked it. It first gives it time to rejoin.
+const RECALL_BOUND: Duration = Duration::from_secs(5);
 
 /// For how long something has been true without interruption.
 #[derive(Default)]
@@ -68,6 +70,10 @@ struct Subject {
     connected: Streak,
     /// It is reachable and connected.
     in_order: Streak,
+    /// For how long the leader has been able to notice its death, at the normal rate of probes.
+    watched: Option<Duration>,
+    /// When the leader last did not list it as a member.
+    forgotten_at: Option<Instant>,
     /// It had its instance listed and its lock, and has been reachable since.
     is_protected: bool,
 }
@@ -101,6 +107,16 @@ fn is_reachable(world: &World, at: usize) -> bool {
         && reaches_most(world.all())
         && reaches_most(world.servers(PRIMARY))
         && voters.is_none_or(reaches_most)
+}
+
+/// The median factor by which the members have slowed their probes, because earlier ones failed.
+fn probe_slowdown(world: &World) -> u32 {
+    let stats =
+        world.all().into_iter().filter_map(|at| world.agent(at)).flat_map(|agent| agent.gossip().stats());
+    let scores = stats.filter(|(name, _)| *name == "health_score");
+    let mut scores: Vec<u32> = scores.map(|(_, score)| score.parse().expect("a number")).collect();
+    scores.sort_unstable();
+    scores.get(scores.len() / 2).map_or(1, |score| score + 1)
 }
 
 fn is_same_run(a: Option<&Arc<Agent>>, b: Option<&Arc<Agent>>) -> bool {
@@ -155,13 +171,15 @@ impl Subject {
         self.in_order.observe(is_connected);
     }
 
-    /// Describes a broken invariant. `watched` is for how long the leader has been able to notice this host's death.
-    fn violation(&self, state: &Store, name: &str, watched: Duration) -> Option<&'static str> {
+    /// Describes a broken invariant.
+    fn violation(&self, state: &Store, name: &str) -> Option<&'static str> {
         let (is_listed, holds_lock) = (is_listed(state, name), holds_lock(state, name));
         let failed_for = self.fate.map_or(Duration::ZERO, |(_, at)| at.elapsed());
         let is_unheard = |bound| is_listed && self.connected.length().min(failed_for) > bound;
+        let is_forgotten = self.forgotten_at.is_some_and(|at| at.elapsed() < RECALL_BOUND);
+        let death_bound = DEATH_BOUND + if is_forgotten { FORGOTTEN_BOUND } else { Duration::ZERO };
         match failure(self.fate) {
-            Some(Failure::Death) => (watched.min(failed_for) > DEATH_BOUND && (is_listed || holds_lock))
+            Some(Failure::Death) => (self.watched > Some(death_bound) && (is_listed || holds_lock))
                 .then_some("is dead, but is listed or has its lock"),
             _ if self.is_protected && !holds_lock => Some("is reachable, but has lost its lock"),
             Some(Failure::Silence) => is_unheard(TTL + RETRY_BOUND).then_some("is silent, but is listed"),
@@ -220,6 +238,8 @@ pub async fn observe(world: &Arc<World>, seed: RngSeed) {
         agent: world.agent(at),
         connected: Streak::default(),
         in_order: Streak::default(),
+        watched: None,
+        forgotten_at: None,
         is_protected: true,
     };
     let mut subjects: Vec<_> = clients.iter().map(subject).collect();
@@ -267,13 +287,15 @@ pub async fn observe(world: &Arc<World>, seed: RngSeed) {
 
 /// Ends at the first failure of the run.
 async fn watch(world: &World, subjects: &mut [Subject]) {
-    let (mut quorum, mut restores) = (Streak::default(), None);
+    let (mut observed, mut restores) = (Instant::now(), None);
     while world.journal.failures().is_empty() {
         sleep(STEP).await;
         subjects.iter_mut().for_each(|subject| subject.look(world));
         let Ok(_running) = world.load.try_read() else {
-            quorum.observe(false);
-            subjects.iter_mut().for_each(|subject| subject.connected.observe(false));
+            for subject in subjects.iter_mut() {
+                subject.connected.observe(false);
+                subject.watched = None;
+            }
             continue;
         };
         let leading = world.leader(PRIMARY).map(|leader| leader.id().0 as usize - 1);
@@ -287,17 +309,23 @@ async fn watch(world: &World, subjects: &mut [Subject]) {
             subjects.iter_mut().for_each(|subject| subject.connected.observe(false));
         }
         // `truth.rs` has the bound for a leader without gossip.
-        quorum.observe(commits && !is_restored && leading.is_some_and(|at| is_reachable(world, at)));
+        let is_watching = commits && !is_restored && leading.is_some_and(|at| is_reachable(world, at));
+        let probed = std::mem::replace(&mut observed, Instant::now()).elapsed() / probe_slowdown(world);
+        for subject in subjects.iter_mut() {
+            subject.watched = (is_watching && failure(subject.fate) == Some(Failure::Death))
+                .then(|| subject.watched.map_or(Duration::ZERO, |before| before + probed));
+        }
         let members = leading.and_then(|at| world.agent(at)).map(|agent| agent.gossip().members());
         let Some(state) = current_state(world).await else { continue };
         for subject in subjects.iter_mut() {
             let name = world.name(subject.at);
             let is_member =
                 members.iter().flat_map(|members| members.iter()).any(|member| member.name == name.as_str());
-            let watched =
-                quorum.length().saturating_sub(if is_member { Duration::ZERO } else { FORGOTTEN_BOUND });
+            if !is_member {
+                subject.forgotten_at = Some(Instant::now());
+            }
             subject.look(world);
-            if let Some(violation) = subject.violation(&state, &name, watched) {
+            if let Some(violation) = subject.violation(&state, &name) {
                 world.note(&format!("{:?}", subject.fate.map(|(failure, at)| (failure, at.elapsed()))));
                 world.journal.fail(format!("{name} {violation}"));
             }
