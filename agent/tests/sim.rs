@@ -120,8 +120,10 @@ fn sweep(script: Script, regressions: &[u64]) -> (u64, Marks) {
 
 #[test]
 fn a_datacenter_keeps_its_promises() {
-    let (seeds, marks) =
-        sweep(FAULTS, &[234_634_912, 281_185_708, 281_185_857, 527_373_953, 783_578_807, 783_580_044]);
+    let (seeds, marks) = sweep(
+        FAULTS,
+        &[234_634_912, 281_185_708, 281_185_857, 527_373_953, 527_375_038, 783_578_807, 783_580_044],
+    );
     let missed: Vec<_> = MARKS.iter().filter(|mark| !marks.contains_key(mark)).collect();
     assert!(seeds < SWEEP_SEEDS || missed.is_empty(), "{seeds} seeds never reached {missed:?}");
 }

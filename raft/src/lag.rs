@@ -53,9 +53,9 @@ impl Lag {
         self.is_late &= self.behind(applied, || now) >= LATE_UNTIL;
     }
 
-    /// Whether a follower that is `behind` by so much is late.
-    pub(crate) fn is_late(&mut self, behind: Duration) -> bool {
-        self.is_late = behind >= if self.is_late { LATE_UNTIL } else { LATE_AFTER };
+    /// Whether a follower that is `behind` by so much is late. One whose disk `refuses_data` will fall further behind, so it is late sooner.
+    pub(crate) fn is_late(&mut self, behind: Duration, refuses_data: impl FnOnce() -> bool) -> bool {
+        self.is_late = behind >= LATE_UNTIL && (self.is_late || behind >= LATE_AFTER || refuses_data());
         self.is_late
     }
 
@@ -93,12 +93,20 @@ mod tests {
     #[test]
     fn a_follower_stays_late_until_it_has_nearly_caught_up() {
         let mut lag = Lag::default();
-        let verdicts = [4, 5, 4, 1, 0, 4].map(|seconds| lag.is_late(Duration::from_secs(seconds)));
+        let verdicts = [4, 5, 4, 1, 0, 4].map(|seconds| lag.is_late(Duration::from_secs(seconds), || false));
         assert_eq!(verdicts, [false, true, true, true, false, false]);
         // Nobody may ask while it is current.
-        assert!(lag.is_late(LATE_AFTER));
+        assert!(lag.is_late(LATE_AFTER, || false));
         lag.note(9, true, 9, Instant::now());
-        assert!(!lag.is_late(LATE_UNTIL));
+        assert!(!lag.is_late(LATE_UNTIL, || false));
+    }
+
+    #[test]
+    fn a_follower_stays_late_after_its_disk_has_recovered() {
+        let mut lag = Lag::default();
+        let steps = [(0, true), (1, true), (3, false), (0, false), (3, false)];
+        let verdicts = steps.map(|(seconds, refuses_data)| lag.is_late(SECOND * seconds, || refuses_data));
+        assert_eq!(verdicts, [false, true, true, false, false]);
     }
 
     #[test]

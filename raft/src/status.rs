@@ -122,9 +122,6 @@ impl RaftStatus {
     }
 }
 
-/// A follower that lags by this much is stalled if it is late, or its disk refuses data.
-const STALLED_BY_DISK_AFTER: Duration = Duration::from_secs(1);
-
 /// When the leader was last heard of.
 #[derive(Default)]
 pub(crate) struct Heard {
@@ -173,17 +170,16 @@ pub(crate) fn since_leader_contact(shared: &Shared, status: &RaftStatus) -> Opti
 /// See [`crate::RaftHandle::is_stalled`].
 pub(crate) fn is_stalled(shared: &Shared) -> bool {
     let applied = *shared.published.applied.borrow();
-    let (lag, is_late) = {
+    let is_late = {
         let mut tracker = shared.lag.lock();
         let lag = tracker.behind(applied, Instant::now);
-        (lag, tracker.is_late(lag))
+        tracker.is_late(lag, || shared.refuses_data())
     };
-    if lag < STALLED_BY_DISK_AFTER || faults::on(Fault::LaggingFollowerServes) {
+    if !is_late || faults::on(Fault::LaggingFollowerServes) {
         return false;
     }
     // A server without a state, or one that has stopped applying, has its own rules.
-    let is_late = is_late && shared.has_state() && shared.newer.stopped().is_none();
-    (is_late || shared.refuses_data())
+    ((shared.has_state() && shared.newer.stopped().is_none()) || shared.refuses_data())
         && shared.heard.latest().is_some_and(|at| at.elapsed() < shared.confirm_limit)
 }
 
