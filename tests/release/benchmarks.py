@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import figures
-from pages import ROOT, caption, rows_of, table
+from pages import ROOT, Failure, caption, rows_of, table
 from session import PLAIN, Session, find
 
 type Tables = dict[str, str]
@@ -20,6 +20,14 @@ PROXY_ROWS = {
 FLEET_ROWS = r"all services|(client|leader): (CPU|private)|traffic|idle, doctor: |DNS in|every agent lists them|served a read|peak"
 FEATURE_ROWS = r"change query|overwrite|first replication|external TCP"
 SIZING_ROWS = r"blocking queries$|^CPU, |^private memory, |descriptors|reaches"
+TROUBLES = {
+    "Pause": "One host frozen for {}",
+    "LossyHost": "One host loses {} of its packets each way",
+    "LossyHostWithoutTcp": "One host loses {} and rejects TCP",
+    "LossyNetwork": "The whole network loses {}",
+    "SlowHost": "One host's packets are delayed by up to {} each way",
+    "Saturated": "Every process stalls repeatedly for up to {}",
+}
 
 
 def keep(name: str, output: str) -> str:
@@ -93,16 +101,28 @@ def fleet_table(output: str) -> str:
     return table(["Measurement", "Result"], ([capitalized(label), value] for label, value in rows if re.search(FLEET_ROWS, label)))
 
 
+def false_alarms(output: str) -> str:
+    """One row for each kind of trouble, with all of its strengths."""
+    rows = []
+    for trouble, label in TROUBLES.items():
+        runs = re.findall(rf"^{trouble}\(([\d.]+)(s?)\): a false alarm in (\d+) of 100 runs", output, re.MULTILINE)
+        if not runs:
+            raise Failure(f"the output lacks {trouble}")
+        strengths = "/".join(amount if unit else f"{float(amount) * 100:.0f}" for amount, unit, _ in runs)
+        rows.append([label.format(f"{strengths} {runs[0][1] or '%'}"), "/".join(count for _, _, count in runs)])
+    return table(["Condition", "Runs with a false alarm"], rows)
+
+
 def gossip(session: Session) -> Tables:
     """The simulated pools."""
     bench = ("cargo", "bench", "--quiet", "--package", "gossip", "--bench")
     small = session.run(*bench, "detection", **PLAIN)
     large = session.run(*bench, "scale", "--", "--nodes", "10000", "--joining", "10000", **PLAIN)
-    alarms = re.findall(r"^(.*): a false alarm in (\d+ of \d+) runs", small, re.MULTILINE)
+    times = re.findall(r"^(.*): all know after median (\S+ s), p99 (\S+ s), max (\S+ s);", small, re.MULTILINE)
     phases = re.findall(r"^(.*): (\S+ s), (\d+) false alarms; per member and second \S+ packets, (\d+) B UDP, (\d+) B TCP", large, re.MULTILINE)
     return {
-        "detection": table(["Failure", "Until all know"], re.findall(r"^(.*): all know after (.*);", small, re.MULTILINE)),
-        "false-alarms": table(["Condition", "Runs with a false alarm"], ([f"`{trouble}`", runs] for trouble, runs in alarms)),
+        "detection": table(["Failed members", "Median", "p99", "Slowest"], times),
+        "false-alarms": false_alarms(small),
         "gossip-scale": table(["Phase", "Time", "False alarms", "UDP, B/s", "TCP, B/s"], ([capitalized(what), *rest] for what, *rest in phases)),
     }
 
