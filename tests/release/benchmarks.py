@@ -174,7 +174,8 @@ def proxy(session: Session) -> Tables:
 
 def proxy_failures(session: Session) -> Tables:
     """Failed requests, and the time to start."""
-    return {f"proxy-{part}": printed(session.python("tests/mesh/benchmark.py", session.release(), session.envoy, part)) for part in ("failures", "start")}
+    command = ("tests/mesh/benchmark.py", session.release(), session.envoy)
+    return {f"proxy-{part}": printed(session.python(*command, part, isolated=True)) for part in ("failures", "start")}
 
 
 def features(session: Session) -> Tables:

@@ -55,9 +55,10 @@ class Session:
         """Runs a part of `.ci/soak`."""
         return self.run(ROOT / ".ci/soak", part, **variables)
 
-    def python(self, *arguments: str | Path) -> str:
-        """Runs a script that needs the client libraries."""
-        return self.run(self.target / "clients/python/bin/python", "-B", *arguments)
+    def python(self, *arguments: str | Path, isolated: bool = False) -> str:
+        """Runs a script that needs the client libraries, if `isolated` in a network namespace of its own."""
+        namespace = (self.praetor.with_name("test-runner"), "enter") if isolated else ()
+        return self.run(*namespace, self.target / "clients/python/bin/python", "-B", *arguments)
 
     def jepsen(self, *arguments: str | Path) -> str:
         """Runs `jepsen-lite`."""
